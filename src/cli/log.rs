@@ -63,14 +63,17 @@ impl LogArgs {
             why: error.to_string(),
         })?;
         let filter = move |topology: &Topology| {
-            EnvFilter::new(match topology.log_level {
-                Some(LogLevel::Error) => "error",
-                Some(LogLevel::Warn) => "warn",
-                Some(LogLevel::Info) => "info",
+            let Some(level) = topology.log_level else {
+                return EnvFilter::new(&given);
+            };
+            EnvFilter::new(match level {
+                LogLevel::Error => "error",
+                LogLevel::Warn => "warn",
+                LogLevel::Info => "info",
                 // Libraries would log every frame that they send.
-                Some(LogLevel::Debug) => "info,redrive=debug",
-                Some(LogLevel::Trace) => "info,redrive=trace",
-                None | Some(_) => given.as_str(),
+                LogLevel::Debug => "info,redrive=debug",
+                LogLevel::Trace => "info,redrive=trace",
+                _ => given.as_str(),
             })
         };
         let (level, handle) = reload::Layer::new(filter(topology));

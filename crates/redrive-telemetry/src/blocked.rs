@@ -65,15 +65,6 @@ impl BlockedBy {
         Self::Registry,
     ];
 
-    /// Returns a number that no other cause has, below the length of [`BlockedBy::ALL`].
-    #[expect(
-        clippy::as_conversions,
-        reason = "the discriminant of a fieldless enum"
-    )]
-    pub const fn index(self) -> usize {
-        self as usize
-    }
-
     /// Returns the label used in metrics and logs.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -219,7 +219,10 @@ impl<T> Setting<T> {
         Some(self.section(&parent.without_inherited_off(self.name())))
     }
 
-    #[expect(clippy::expect_used, reason = "a test parses every default")]
+    #[expect(
+        clippy::expect_used,
+        reason = "a default is a constant, which every file without its key parses"
+    )]
     fn parse_default<U>(&self, parse: impl FnOnce(&Field<'_>) -> ParseResult<U>) -> U {
         let parser = Parser::new("", "", &Process);
         let value = default_value(self.default);

@@ -249,6 +249,7 @@ table!(
     .with_default("off");
 );
 
+// These only describe the keys. The parser of `shares` reads the weights together.
 table!(
     const SHARES_TABLE: TableKeys = TableKeys::new("shares");
 

@@ -144,7 +144,12 @@ fn encode(
 ) -> ParseResult<Option<OutputSchema>> {
     let subject_keys = [SUBJECT.field(pipeline), SUBJECT_STRATEGY.field(pipeline)];
     let which = ENCODE_SCHEMA.field(pipeline);
-    let (true, Some(field)) = (ENCODE.try_read(pipeline)?, ENCODE.field(pipeline)) else {
+    let field = if ENCODE.try_read(pipeline)? {
+        ENCODE.field(pipeline)
+    } else {
+        None
+    };
+    let Some(field) = field else {
         for field in subject_keys.into_iter().chain([which]) {
             without_effect(field, "`encode = \"avro\"`");
         }
@@ -288,9 +293,15 @@ pub(crate) const ENCODE: Setting<bool> = key(
 )
 .with_default("raw");
 
+const SCHEMA_SHAPE: Shape = Shape::AnyOf(&[
+    Shape::Words(&["latest"]),
+    Shape::Table(&SCHEMA_ID_TABLE),
+    Shape::Text,
+]);
+
 pub(crate) const ENCODE_SCHEMA: Setting<Option<(String, Value)>> = key(
     "encode-schema",
-    &Shaped(OrWord(Parsed(Shape::Text, schema), "latest"), Shape::AnyOf(&[Shape::Words(&["latest"]), Shape::Table(&SCHEMA_ID_TABLE), Shape::Text])),
+    &Shaped(OrWord(Parsed(Shape::Text, schema), "latest"), SCHEMA_SHAPE),
     "The registered schema to encode with: the subject's latest version, a schema id, or the text of an Avro schema. Default: {default}.",
 )
 .with_default("latest");

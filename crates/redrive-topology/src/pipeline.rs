@@ -80,7 +80,8 @@ pub(crate) fn read(
     let order = OrderSection::read(&section, decode);
     let retry = read_retry(&section, &ends, &order.policy);
     let rules = Rules::read(&section, &retry);
-    // The steps below set its other parts.
+    // The steps below set its other parts. Keep their order: the window depends on the handler's
+    // limits, and tenants and routes check the commit order of `workers`.
     let mut policy = base_policy(&section, &ends, &order.policy, &retry, &rules);
     policy.name.clone_from(&name);
     let scope = group.as_deref().unwrap_or_default();

@@ -132,7 +132,6 @@ pub(crate) fn settings(
     list: TopicList,
     input: &InputTopic,
     group: &str,
-
     policy: &Policy,
 ) -> Sources {
     let tenants = policy.tenants.as_ref();

@@ -61,7 +61,7 @@ fn start_groups(
         check_group(&resolved, own_group).map(|()| resolved.text)
     };
     let groups = collect_all(field.one_or_more().iter().map(group))?;
-    if groups.is_empty() || groups.len() > 1 && !has_sources {
+    if groups.is_empty() || (groups.len() > 1 && !has_sources) {
         let message = format!("`{}` has {} groups", field.path, groups.len());
         let hint = "name one group, or with `sources` one or more";
         return Err(field.report(Code::OutOfRange, message, hint));

@@ -155,6 +155,7 @@ const KEY_FIELD: Key = key(
     "A JSON pointer into the decoded record key.",
 );
 
+// These only describe the keys. The values are parsed as those of `tenants` itself.
 table!(
     const TENANT_OVERRIDE_TABLE: TableKeys = TableKeys::new("tenant-override");
 

@@ -135,7 +135,7 @@ impl PipelineTopics {
 fn check_without_input(topics: &Section<'_>) {
     let names = NAMES.section(topics);
     // A name from `defaults` is for other pipelines, but must still be a string.
-    INPUT.read(&names);
+    let _ = INPUT.read(&names);
     report_unused(PARTITIONS.own_field(topics));
     report_unused(INPUT.own_field(&names));
     report_unused(INPUT.own_field(&CONFIG.section(topics)));

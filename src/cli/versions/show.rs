@@ -195,7 +195,8 @@ fn print_held(key: &KeyReport, out: &mut dyn Write) -> io::Result<()> {
             None => {}
         }
     }
-    if let more @ 1.. = key.held_count.saturating_sub(MAX_HELD_SHOWN) {
+    let more = key.held_count.saturating_sub(MAX_HELD_SHOWN);
+    if more > 0 {
         writeln!(out, "  held     {more} more, which --output json lists")?;
     }
     Ok(())
