@@ -89,17 +89,23 @@ impl OffsetFetcher {
                 break;
             };
             let clock = MonotonicTimer::start();
-            let place = |peek: &Peek| (topic.clone(), peek.id.partition);
-            let ranges = alike.iter().map(|peek| (place(peek), peek.from..peek.from));
+            // A partition is read once. Another peek of it is repeated at the next refresh.
+            let by_place: BTreeMap<Place, Peek> = alike
+                .iter()
+                .map(|peek| ((topic.clone(), peek.id.partition), *peek))
+                .collect();
+            let ranges = by_place
+                .iter()
+                .map(|(place, peek)| (place.clone(), peek.from..peek.from));
             let is_final = |error: &KafkaError| {
                 is_refusal(error)
                     || error.rdkafka_error_code() == Some(RDKafkaErrorCode::AutoOffsetReset)
             };
             let mut records = first_records(&client, &ranges.collect(), left / 2, is_final);
             found.extend(
-                alike
+                by_place
                     .iter()
-                    .filter_map(|peek| Some((*peek, records.remove(&place(peek))?))),
+                    .filter_map(|(place, peek)| Some((*peek, records.remove(place)?))),
             );
             left = left.saturating_sub(clock.elapsed());
             if tasks > MANY {
