@@ -630,10 +630,6 @@ pub(crate) fn read_spans(
     report(&cursor)?;
     let mut records = 0_u64;
     while !cursor.is_done() {
-        if ending.is_cancelled() || cursor.silence() >= RECORD_TIMEOUT {
-            let timed_out = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
-            return Err(unreachable(consumer, &timed_out).into());
-        }
         match cursor.step(consumer, PAUSE * 5) {
             Ok(Step::Record(found)) => {
                 match each(&found) {
@@ -658,6 +654,12 @@ pub(crate) fn read_spans(
                 check(consumer, topic, Some(error.clone()))?;
                 return Err(unreachable(consumer, &error).into());
             }
+        }
+        // After the poll, so that a short read can succeed during a shutdown.
+        let gives_up = ending.is_cancelled() || cursor.silence() >= RECORD_TIMEOUT;
+        if gives_up && !cursor.is_done() {
+            let timed_out = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
+            return Err(unreachable(consumer, &timed_out).into());
         }
     }
     report(&cursor)
