@@ -252,10 +252,18 @@ pub(crate) fn copier_member(kafka: &Kafka, pipeline: &Pipeline, group: &str) -> 
         .done(kafka)
 }
 
+/// Makes a consumer report the end of each log, as a [`Cursor`](crate::reader::cursor::Cursor) needs.
+/// It fetches from leaders, because the log of a follower can end earlier.
+pub(crate) fn with_log_ends(mut config: ClientConfig) -> ClientConfig {
+    config
+        .remove("client.rack")
+        .set("enable.partition.eof", "true");
+    config
+}
+
 /// Like [`lane_consumer`], tuned for reading a partition from start to end.
 pub(crate) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
-    let mut config = lane_consumer(kafka, pipeline);
-    config.set("enable.partition.eof", "true");
+    let mut config = with_log_ends(lane_consumer(kafka, pipeline));
     // Large enough to hide broker latency. One partition is read at a time, and then the memory is
     // freed.
     config
@@ -332,13 +340,11 @@ pub(crate) fn lag_consumer(
     pipeline: &Pipeline,
     isolation: Isolation,
 ) -> ClientConfig {
-    let mut config = match isolation {
+    let mut config = with_log_ends(match isolation {
         Isolation::Committed => lane_consumer(kafka, pipeline),
         Isolation::Uncommitted => uncommitted_consumer(kafka, pipeline),
-    };
-    config
-        .set("enable.partition.eof", "true")
-        .set("fetch.wait.max.ms", "10");
+    });
+    config.set("fetch.wait.max.ms", "10");
     config
         .remove("fetch.message.max.bytes")
         .set("max.partition.fetch.bytes", "4096");

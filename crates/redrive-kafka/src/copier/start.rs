@@ -71,8 +71,8 @@ fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, 
             .map_err(|cause| {
                 Failure::Other(format!("cannot describe the group `{group}`: {cause}"))
             })?;
-        let mut config = config::lane_consumer(&settings.kafka, &settings.pipeline);
-        config.set("enable.partition.eof", "true");
+        let config = config::lane_consumer(&settings.kafka, &settings.pipeline);
+        let mut config = config::with_log_ends(config);
         let client = lookup::create(config.set("group.id", group), settings)?;
         let offsets = offsets::committed(&client, places, TIMEOUT)?;
         let read: BTreeSet<_> = offsets.keys().map(|(topic, _)| topic).collect();

@@ -1,7 +1,7 @@
 //! Reads ranges of partitions one poll at a time, and decides when a range has ended.
 //!
-//! The caller owns the consumer, which must have `enable.partition.eof`. It chooses the isolation
-//! level, how long to wait, and when to give up.
+//! The caller owns the consumer, configured with [`with_log_ends`](crate::client::config::with_log_ends).
+//! It chooses the isolation level, how long to wait, and when to give up.
 //!
 //! **A range ends when the consumer has passed its end.** Silence and errors never end one. Offsets are
 //! not dense, so there are three ways to pass the end:

@@ -46,10 +46,7 @@ impl MarkerReader {
         pipeline: &Pipeline,
         ending: CancelFlag,
     ) -> Result<Self, OpsError> {
-        let mut kafka = kafka.clone();
-        // A follower can lack a marker that its leader has.
-        kafka.properties.remove("client.rack");
-        let committed = RangeReader::open(&kafka, pipeline, Isolation::Committed)?;
+        let committed = RangeReader::open(kafka, pipeline, Isolation::Committed)?;
         Ok(Self {
             committed: committed.until(ending, TIMEOUT),
             uncommitted: OnceCell::new(),

@@ -194,6 +194,21 @@ fn only_auxiliary_clients_push_no_metrics_by_default() {
 }
 
 #[test]
+fn ranges_are_read_from_leaders_and_lanes_from_the_users_rack() {
+    let pipeline = &fixture::pipeline("p");
+    let kafka = &with("client.rack", "a", Shown::Plain);
+    assert_eq!(lane_consumer(kafka, pipeline).get("client.rack"), Some("a"));
+    for config in [
+        state_consumer(kafka, pipeline),
+        origin_consumer(kafka, pipeline),
+        range_consumer(kafka, pipeline, Isolation::Committed),
+        lag_consumer(kafka, pipeline, Isolation::Committed),
+    ] {
+        assert_eq!(config.get("client.rack"), None);
+    }
+}
+
+#[test]
 fn the_users_codec_reaches_producers_but_not_consumers() {
     let codec = "compression.type";
     let pipeline = &fixture::pipeline("p");
