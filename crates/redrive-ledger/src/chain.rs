@@ -157,7 +157,9 @@ impl Known<'_> {
                 let what = format!("still waits after attempt `{}` of `{most}`", copy.attempt);
                 findings.find(Kind::AttemptGap, self.spot(&copy.at), what);
             }
-            if let Some(last) = last.filter(|_| !twice) {
+            if let Some(last) = last
+                && !twice
+            {
                 let due = if hop {
                     self.lane_due(last)
                 } else {
@@ -200,7 +202,9 @@ impl Known<'_> {
             let what = format!("`{reason}` at attempt `{attempt}` of `{most}`, after `{before}`");
             findings.find(Kind::AttemptGap, self.spot(&end.at), what);
         }
-        if let Some(due) = due.filter(|_| delivered) {
+        if let Some(due) = due
+            && delivered
+        {
             self.early(&end.at, due, findings);
         }
     }
@@ -247,7 +251,9 @@ impl Known<'_> {
                 );
                 findings.find(Kind::Early, self.origin(), what);
             }
-            if let Some(due) = call.due.filter(|_| call.execution == 1) {
+            if let Some(due) = call.due
+                && call.execution == 1
+            {
                 report.lateness.add(call.at.saturating_sub(due));
             }
         }

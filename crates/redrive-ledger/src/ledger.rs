@@ -404,7 +404,9 @@ impl Referred<'_> {
         let origin = rules.place(Role::Source, self.origin.0, self.origin.1);
         let own = Print::of(seen);
         let referred = self.payload_ref == Some(origin.as_str());
-        if let Some(reference) = self.payload_ref.filter(|_| !referred) {
+        if let Some(reference) = self.payload_ref
+            && !referred
+        {
             let what = format!("the payload reference `{reference}` does not lead to `{origin}`");
             findings.find(Kind::WrongBytes, rules.place_of(seen), what);
         }

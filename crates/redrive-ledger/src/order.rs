@@ -17,9 +17,12 @@ pub(crate) fn check(rules: &Rules, lives: &Lives, findings: &mut Findings) {
     let mut last = HashMap::new();
     for (partition, life) in lives.iter().filter(|(_, life)| asked(life.copies.len())) {
         let output = life.ends.iter().find(|end| end.reason.is_none());
-        let Some(output) = output.filter(|_| life.print.key != without_key) else {
+        let Some(output) = output else {
             continue;
         };
+        if life.print.key == without_key {
+            continue;
+        }
         let place = (output.at.partition, output.at.offset);
         if let Some((before, earlier)) =
             last.insert((partition, life.print.key), (place, life.offset))

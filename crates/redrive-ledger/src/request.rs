@@ -37,7 +37,9 @@ impl Requests {
             }
             Role::Cases => {
                 // A tombstone is the end of an answer's time.
-                if let Some(id) = key.strip_prefix(ANSWER).filter(|_| seen.value.is_some()) {
+                if let Some(id) = key.strip_prefix(ANSWER)
+                    && seen.value.is_some()
+                {
                     self.0.entry(id.to_vec()).or_default().answers.push(place);
                 }
             }
