@@ -535,7 +535,7 @@ impl<'a> Planner<'a, '_> {
     }
 
     fn has_changed(&self, case: &Case) -> bool {
-        self.is_resumed && case.version > 1 && case.changed > self.now
+        self.is_resumed && may_have_changed_since(case, self.now)
     }
 
     fn note_dead(&mut self, letter: &DeadLetter) {
@@ -762,5 +762,25 @@ fn keep_oldest(candidates: &mut Vec<Candidate>, limit: Option<u64>, preview: &mu
         preview
             .left_out
             .insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
+    }
+}
+
+/// The index of cases truncates times to seconds, so a change in the second of `time` counts too.
+fn may_have_changed_since(case: &Case, time: Timestamp) -> bool {
+    case.version > 1 && case.changed.as_millis() / 1000 >= time.as_millis() / 1000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_in_the_second_in_which_a_job_started_may_have_followed_it() {
+        let at = Timestamp::from_millis;
+        let opened = Case::open(at(7_000), at(0));
+        let changed_at = |millis| opened.next(State::Open, None, at(millis));
+        assert!(may_have_changed_since(&changed_at(7_000), at(7_024)));
+        assert!(!may_have_changed_since(&changed_at(7_000), at(8_000)));
+        assert!(!may_have_changed_since(&opened, at(7_024)));
     }
 }
