@@ -157,6 +157,10 @@ impl World {
         let root = root_of(delivery);
         self.called(slot, delivery);
         self.checker.unverified.remove(&root);
+        // Its version is stored as attempted, as for an execution.
+        if self.tears_commits() {
+            self.changes.tears.on_call(&delivery.envelope);
+        }
         let silent = Failure::new(Cause::TimedOut, "");
         let luck = self.script.is_none().then(|| self.random.below(10));
         let (finding, word) = match luck {

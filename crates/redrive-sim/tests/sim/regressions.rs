@@ -325,4 +325,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     2_000_007_314,
     // The version of a deferred record was stored as attempted before the success that preceded it.
     2_000_007_385,
+    // The checker of torn commits did not expect a retry to be stale after a later record was verified.
+    2_000_007_919,
 ];

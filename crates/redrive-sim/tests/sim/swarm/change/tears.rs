@@ -47,7 +47,7 @@ pub(crate) struct Tears {
     pub(super) was_missed: bool,
     /// The records that had a result or a retry in a torn commit.
     affected: BTreeSet<RecordOrigin>,
-    /// The key and version of each record that was called.
+    /// The key and version of each record that was called or verified.
     called: BTreeMap<RecordOrigin, (Option<Bytes>, Option<i64>)>,
 }
 
@@ -478,7 +478,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether a record of the same key with at least its version was called.
+    /// Whether a record of the same key with at least its version was called or verified.
     fn is_superseded(&self, root: RecordOrigin) -> bool {
         let called = &self.changes.tears.called;
         // A record can reach a tier without a call, as after a gap or an unanswered verification.
