@@ -101,7 +101,7 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
         report.notes.push(note.to_owned());
     }
     let has_key = !matches!(&fate.kind, Some(Disposition::DeadLetter(verdict)) if verdict.reason == Reason::NoKey);
-    if pipeline.policy.order.is_strict
+    if pipeline.policy.order.is_strict()
         && has_key
         && matches!(report.next, report::Next::DeadLetter { .. })
     {
@@ -180,11 +180,11 @@ fn notes(
              `ca-file`, `cert-file` or `proxy` that it needs",
         ),
         (
-            policy.order.is_strict,
+            policy.order.is_strict(),
             "earlier records of the key were not consulted; a worker might hold this record behind them",
         ),
         (
-            policy.order.keeps_state() && !policy.order.is_strict,
+            policy.order.keeps_state() && !policy.order.is_strict(),
             "guard state and held records were not consulted; a worker might instead hold this \
              record, drop it as stale or duplicate, or dead-letter it for its version",
         ),

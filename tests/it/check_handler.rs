@@ -141,7 +141,7 @@ fn the_routing_example_keeps_the_order_of_a_key() {
     let mut blocks = include_str!("../../docs/reference/routing.md").split("```");
     let example = blocks.find_map(|block| block.strip_prefix("toml")).unwrap();
     let topology = Topology::compile(&format!("{HEAD}{example}"), "example", &Process).unwrap();
-    assert!(topology.pipelines[0].policy.order.parks().is_some());
+    assert!(topology.pipelines[0].policy.order.parks());
 }
 
 #[test]

@@ -13,7 +13,6 @@ use document::SchemaResolver;
 use frame::Side;
 use output::OutputEncoding;
 use plan::FieldPlan;
-use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::filter::{Filter, RecordPart};
@@ -187,7 +186,7 @@ impl Codec {
             due: policy.due.clone(),
             tenant,
             routes_read_key: pipeline.handler.routes().iter().any(Route::reads_key_field),
-            counts_versions: matches!(policy.order.guard, Guard::Contiguous(_)),
+            counts_versions: policy.order.mode.is_contiguous(),
             filtered: Vec::new(),
         })
     }

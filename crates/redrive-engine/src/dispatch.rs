@@ -534,11 +534,7 @@ pub(crate) const fn counts_as_flood(envelope: &Envelope, fate: &Disposition) -> 
     envelope.life.replay.is_none()
         && !matches!(
             verdict.reason,
-            Reason::Cancelled
-                | Reason::VersionConflict
-                | Reason::VersionGap
-                | Reason::PredecessorDead
-                | Reason::Expired
+            Reason::Cancelled | Reason::VersionConflict | Reason::VersionGap | Reason::Expired
         )
 }
 

@@ -409,7 +409,7 @@ fn enter_window(
             } else {
                 None
             };
-            let held_fate = if tracked.is_none() || !order.is_strict {
+            let held_fate = if tracked.is_none() || !order.is_strict() {
                 None
             } else if read_from.is_source_record(id.lane) {
                 strict::fate_of_source_record(&envelope, &fate, cx.policy)

@@ -120,7 +120,7 @@ pub(crate) fn complete(
     let Some(key) = completion.pending.key else {
         return settle(task, completion, dispatcher, cx);
     };
-    if cx.policy.order.is_strict && strict::has_lost_its_turn(&task.order, key, &completion) {
+    if cx.policy.order.is_strict() && strict::has_lost_its_turn(&task.order, key, &completion) {
         strict::take_back(task, key, completion, dispatcher, cx);
         return start_next_for_key(task, key, id, dispatcher, cx);
     }
@@ -261,7 +261,7 @@ fn is_deferred_instead_of_parked(
     dispatcher: &Dispatcher,
     cx: &Context<'_>,
 ) -> bool {
-    cx.policy.order.parks().is_some()
+    cx.policy.order.parks()
         && task.waiting(id).is_some_and(|pending| {
             pending.decided.is_none()
                 && task

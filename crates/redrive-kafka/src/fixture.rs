@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::consumer::prefetch::PrefetchLimit;
-use redrive_core::config::policy::{IdentityPolicy, OrderPolicy, Outputs, Policy, RetrySchedule};
+use redrive_core::config::policy::{IdentityPolicy, OrderMode, Outputs, Policy, RetrySchedule};
 use redrive_core::record::position::TopicName;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{
@@ -100,7 +100,7 @@ pub fn pipeline(name: &str) -> Pipeline {
                 named: Vec::new(),
             },
             identity: IdentityPolicy::default(),
-            order: OrderPolicy::default(),
+            order: OrderMode::None.into(),
             schedule: RetrySchedule {
                 delays: delays.map(|(_, delay)| delay).to_vec(),
                 last_tier_repeats: 1,

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use crate::error::DlqError;
 use crate::sources::parse_source_topic;
-use redrive_core::config::policy::Guard;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::record::position::Partition;
 use redrive_core::state::guard::Version;
@@ -141,7 +140,7 @@ impl<'a> KeyReader<'a> {
 
     /// Fails unless keys of this pipeline can wait for missing versions.
     pub fn check_skippable(&self) -> Result<(), DlqError> {
-        if matches!(self.pipeline.policy.order.guard, Guard::Contiguous(_)) {
+        if self.pipeline.policy.order.mode.is_contiguous() {
             return Ok(());
         }
         Err(DlqError::Input(format!(

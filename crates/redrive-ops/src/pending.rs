@@ -13,7 +13,6 @@ use crate::dlq::view::DeadLetterView;
 use crate::error::DlqError;
 use crate::record::origin_of;
 use crate::request::{PrepareError, PreparedRequest};
-use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::{job, name};
@@ -224,11 +223,7 @@ impl<'a> PendingRecords<'a> {
 
     /// Whether later versions of a record's key keep waiting after this action.
     pub fn leaves_keys_blocked(&self, action: PendingAction) -> bool {
-        action == PendingAction::Cancel
-            && matches!(
-                self.client.pipeline.policy.order.guard,
-                Guard::Contiguous(_)
-            )
+        action == PendingAction::Cancel && self.client.pipeline.policy.order.mode.is_contiguous()
     }
 
     /// Passes each selected record to `each` once. An earlier name of a record selects its current

@@ -5,7 +5,7 @@ use super::topic;
 use super::topic::Topic;
 use super::versions::VERSION;
 use redrive_core::config::policy::{
-    Contiguous, First, Guard, HeldBounds, OnExhausted, OrderPolicy, Source, WhileRetrying,
+    Contiguous, First, HeldBounds, Latest, OrderMode, OrderPolicy, Source, WhileRetrying,
 };
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
@@ -26,18 +26,14 @@ pub fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
         bytes,
         per_worker,
     };
-    let on_exhausted = *random.pick(&[OnExhausted::Continue, OnExhausted::Follow]);
-    let park = OrderPolicy {
-        retrying: WhileRetrying::Park(on_exhausted),
-        held,
-        ..order.clone()
-    };
-    match &order.guard {
-        Guard::None if random.chance(35) => {
+    // This draw keeps the plans of recorded seeds as they are.
+    random.pick(&[(), ()]);
+    match &order.mode {
+        OrderMode::None if random.chance(35) => {
             let stale = random
                 .chance(50)
                 .then(|| TopicName::new(&topic::topic_name(Topic::StaleOutput)));
-            let guard = Guard::Contiguous(Contiguous {
+            let mode = OrderMode::Contiguous(Contiguous {
                 version: vec![Source::Header(HeaderName::from_static(VERSION))],
                 gap_timeout: if random.chance(70) {
                     random.millis(200, 20_000)
@@ -48,21 +44,36 @@ pub fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
                 stale_output: stale,
             });
             OrderPolicy {
-                guard,
+                mode,
                 held,
                 ..order
             }
         }
-        Guard::None if random.chance(50) => park,
-        Guard::Latest(_) if random.chance(25) => park,
-        Guard::None | Guard::Latest(_) | Guard::Contiguous(_) => order,
+        OrderMode::None if random.chance(50) => OrderPolicy {
+            mode: OrderMode::Key,
+            held,
+            ..order
+        },
+        OrderMode::Latest(rules) if random.chance(25) => OrderPolicy {
+            mode: OrderMode::Latest(Latest {
+                retrying: WhileRetrying::Park,
+                ..rules.clone()
+            }),
+            held,
+            ..order
+        },
+        OrderMode::None
+        | OrderMode::Key
+        | OrderMode::Strict
+        | OrderMode::Latest(_)
+        | OrderMode::Contiguous(_) => order,
     }
 }
 
 /// The settings of a pipeline with contiguous versions.
 pub fn count(order: &OrderPolicy) -> Option<&Contiguous> {
-    match &order.guard {
-        Guard::Contiguous(rules) => Some(rules),
-        Guard::None | Guard::Latest(_) => None,
+    match &order.mode {
+        OrderMode::Contiguous(rules) => Some(rules),
+        OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_) => None,
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redrive_core::config::options::{BreakerCounts, CommitOrder, DefaultId};
 use redrive_core::config::policy::{
-    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
+    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderMode, Outputs, Policy, RetrySchedule,
     Source, UnknownOutcome,
 };
 use redrive_core::record::position::{TierIndex, TopicName};
@@ -434,7 +434,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             event_id: header(EVENT_ID),
             operation_id: header(OPERATION_ID),
         },
-        order: OrderPolicy::default(),
+        order: OrderMode::None.into(),
         in_place: InPlace {
             executions: *random.pick(&[1, 1, 2, 3]),
             base: random.millis(10, 200),

@@ -6,7 +6,8 @@ use super::random::{Random, mix};
 use super::topic;
 use super::topic::Topic;
 use redrive_core::config::policy::{
-    Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion, VersionSource,
+    Equal, Latest, OrderKey, OrderMode, OrderPolicy, Source, TombstoneVersion, VersionSource,
+    WhileRetrying,
 };
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
@@ -24,12 +25,13 @@ pub const FIRST_OFFSET_SEED: u64 = 31_250_001;
 pub fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x7e57));
     if !random.chance(40) && !uses_offsets {
-        return holding(OrderPolicy::default(), seed);
+        return holding(OrderMode::None.into(), seed);
     }
     let mut rules = Latest {
         version: VersionSource::Fields(vec![Source::Header(HeaderName::from_static(VERSION))]),
         equal: *random.pick(&[Equal::Conflict, Equal::Conflict, Equal::Apply, Equal::Drop]),
         tombstone: *random.pick(&[TombstoneVersion::DeadLetter, TombstoneVersion::Next]),
+        retrying: WhileRetrying::Overtake,
         stale_output: random
             .chance(50)
             .then(|| TopicName::new(&topic::topic_name(Topic::StaleOutput))),
@@ -38,7 +40,7 @@ pub fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
         rules.version = VersionSource::Offset;
         (rules.equal, rules.tombstone) = Default::default();
     }
-    let guard = Guard::Latest(rules);
+    let mode = OrderMode::Latest(rules);
     let key = if random.chance(15) {
         OrderKey::Partition
     } else {
@@ -47,7 +49,7 @@ pub fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
     holding(
         OrderPolicy {
             key,
-            guard,
+            mode,
             ..OrderPolicy::default()
         },
         seed,
@@ -75,8 +77,8 @@ pub fn faults(seed: u64, order: &OrderPolicy, until: Duration) -> Vec<(Duration,
 
 /// The settings of a guarded pipeline.
 pub fn rules(order: &OrderPolicy) -> Option<&Latest> {
-    match &order.guard {
-        Guard::Latest(rules) => Some(rules),
-        Guard::None | Guard::Contiguous(_) => None,
+    match &order.mode {
+        OrderMode::Latest(rules) => Some(rules),
+        OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Contiguous(_) => None,
     }
 }

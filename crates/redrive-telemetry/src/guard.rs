@@ -4,7 +4,7 @@
 use prometheus::IntCounter;
 
 use crate::metrics::Metrics;
-use redrive_core::config::policy::Guard;
+use redrive_core::config::policy::OrderMode;
 use redrive_core::record::class::Reason;
 use redrive_core::worker::event::Dropped;
 use redrive_core::worker::fate::Fate;
@@ -27,10 +27,10 @@ impl GuardSeries {
         let families = metrics.families();
         let name = pipeline.name.as_str();
         let verdict = |verdict| families.verdicts.with_label_values(&[name, verdict]);
-        let deferred = match pipeline.policy.order.guard {
-            Guard::None => return None,
-            Guard::Latest(_) => None,
-            Guard::Contiguous(_) => Some(verdict("deferred")),
+        let deferred = match pipeline.policy.order.mode {
+            OrderMode::None | OrderMode::Key | OrderMode::Strict => return None,
+            OrderMode::Latest(_) => None,
+            OrderMode::Contiguous(_) => Some(verdict("deferred")),
         };
         // Initialise the series to 0, so that the first expired keys show as an increase.
         families.forgotten.with_label_values(&[name]);

@@ -14,7 +14,7 @@ use crate::parser::{ParseResult, collect_all};
 use crate::section::{Field, Section};
 use crate::shape::{Shape, TableKeys};
 use redrive_core::config::policy::{
-    Contiguous, Equal, First, Guard, HeldBounds, Latest, OnExhausted, OrderKey, OrderPolicy,
+    Contiguous, Equal, First, HeldBounds, Latest, OrderKey, OrderMode, OrderPolicy,
     TombstoneVersion, VersionSource, WhileRetrying,
 };
 use redrive_core::state::guard::Precision;
@@ -49,7 +49,7 @@ pub(crate) struct OrderSection {
 
 /// The values of `guard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mode {
+enum Guard {
     None,
     Latest,
     Contiguous,
@@ -60,14 +60,14 @@ impl OrderSection {
     pub(crate) fn read(pipeline: &Section<'_>, values: ParseResult<Format>) -> Self {
         let section = ORDER.section(pipeline);
         let key = ordering_key(&section, values);
-        let mode = GUARD.try_read(&section);
+        let guard = GUARD.try_read(&section);
         let version = VERSION
             .field(&section)
             .map(|field| versions(&field, values));
         let equal = EQUAL.read(&section);
         let tombstone = TOMBSTONE.read(&section);
         let stale_output = STALE_OUTPUT.read(&section);
-        if version.is_none() && matches!(mode, Ok(Mode::Latest | Mode::Contiguous)) {
+        if version.is_none() && matches!(guard, Ok(Guard::Latest | Guard::Contiguous)) {
             report_missing_version(&section);
         }
         let version = version
@@ -75,12 +75,18 @@ impl OrderSection {
             .unwrap_or(VersionSource::Fields(Vec::new()));
         let stale = stale_output.as_ref().map(|topic| topic.name.clone());
         let uses_offsets = version == VersionSource::Offset;
-        if uses_offsets && let Ok(mode) = mode {
-            check_offset_keys(&section, mode);
+        if uses_offsets && let Ok(guard) = guard {
+            check_offset_keys(&section, guard);
         }
-        let guard = match mode {
-            Ok(Mode::Latest) => Guard::Latest(Latest {
+        let (retrying, held) = match guard {
+            Ok(Guard::Strict) => (WhileRetrying::Park, holding::read_bounds(&section)),
+            Ok(guard) => holding::read(&section, guard),
+            Err(_) => (WhileRetrying::default(), HeldBounds::default()),
+        };
+        let mode = match guard {
+            Ok(Guard::Latest) => OrderMode::Latest(Latest {
                 version,
+                retrying,
                 equal,
                 tombstone: if uses_offsets {
                     TombstoneVersion::default()
@@ -89,55 +95,48 @@ impl OrderSection {
                 },
                 stale_output: stale,
             }),
-            Ok(Mode::Contiguous) => {
+            Ok(Guard::Contiguous) => {
                 check_contiguous_keys(&section, tombstone);
                 let gap_timeout = GAP_TIMEOUT.read_required(&section, "\"10m\"");
-                Guard::Contiguous(Contiguous {
+                OrderMode::Contiguous(Contiguous {
                     version: version.fields().to_vec(),
                     gap_timeout: gap_timeout.unwrap_or_default(),
                     first: FIRST.read(&section),
                     stale_output: stale,
                 })
             }
-            Ok(Mode::Strict) => {
+            Ok(Guard::Strict) => {
                 strict::check_keys(&section, &key);
-                Guard::None
+                OrderMode::Strict
             }
-            Ok(Mode::None) => {
+            Ok(Guard::None) => {
                 check_unguarded_keys(&section, tombstone);
-                Guard::None
+                match retrying {
+                    WhileRetrying::Park => OrderMode::Key,
+                    WhileRetrying::Overtake => OrderMode::None,
+                }
             }
-            // The mode is invalid, so further checks would report spurious problems.
-            Err(_) => Guard::None,
+            // The guard is invalid, so further checks would report spurious problems.
+            Err(_) => OrderMode::None,
         };
-        // Without a guard no record is stale, but `defaults` may still name a topic.
-        let stale_output = if guard == Guard::None {
-            None
-        } else {
-            stale_output
-        };
-        let (retrying, held) = match mode {
-            Ok(Mode::Strict) => (
-                WhileRetrying::Park(OnExhausted::Continue),
-                holding::read_bounds(&section),
-            ),
-            Ok(Mode::None | Mode::Latest | Mode::Contiguous) => holding::read(&section, &guard),
-            Err(_) => (WhileRetrying::default(), HeldBounds::default()),
-        };
+        let is_guarded = matches!(guard, Ok(Guard::Latest | Guard::Contiguous));
         let forget = ForgetAfter::read(&section);
-        let forget = if guard == Guard::None { None } else { forget };
+        // Without a guard no record is stale and no key expires, but `defaults` may set both.
+        let (stale_output, forget) = if is_guarded {
+            (stale_output, forget)
+        } else {
+            (None, None)
+        };
         let forget_after = forget.as_ref().map(|forget| forget.time);
         Self {
             has_default_expiry: uses_offsets
-                && guard != Guard::None
+                && is_guarded
                 && FORGET_AFTER.field(&section).is_none(),
             policy: OrderPolicy {
                 key,
-                guard,
-                retrying,
+                mode,
                 held,
                 forget_after,
-                is_strict: mode == Ok(Mode::Strict),
             },
             stale_output,
             forget,
@@ -239,9 +238,9 @@ fn report_missing_version(section: &Section<'_>) {
 }
 
 /// Reports keys that do not work with `version = "offset"`.
-fn check_offset_keys(section: &Section<'_>, mode: Mode) {
+fn check_offset_keys(section: &Section<'_>, guard: Guard) {
     if let Some(field) = VERSION.field(section)
-        && mode == Mode::Contiguous
+        && guard == Guard::Contiguous
     {
         let message = format!("`{}`: the offsets of a key are not consecutive", field.path);
         let hint = "to handle every record in order, set `guard = \"strict\"` and remove `version`";
@@ -249,7 +248,7 @@ fn check_offset_keys(section: &Section<'_>, mode: Mode) {
     }
     for name in [EQUAL.name(), TOMBSTONE.name()] {
         if let Some(field) = section.own_field(name)
-            && mode == Mode::Latest
+            && guard == Guard::Latest
         {
             let message = format!("`{}` has no effect with `version = \"offset\"`", field.path);
             let hint = "every record has its own offset: remove this key";
@@ -342,13 +341,13 @@ table!(
     )
     .with_default("milliseconds");
 
-    const GUARD: Setting<Mode> = key(
+    const GUARD: Setting<Guard> = key(
         "guard",
         &[
-            ("none", Mode::None),
-            ("latest", Mode::Latest),
-            ("contiguous", Mode::Contiguous),
-            ("strict", Mode::Strict),
+            ("none", Guard::None),
+            ("latest", Guard::Latest),
+            ("contiguous", Guard::Contiguous),
+            ("strict", Guard::Strict),
         ],
         r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. [`"strict"`](ordering.md#strict-order) handles every record in source order, and stops a key at a dead letter. Default: {default}."#,
     )
@@ -401,13 +400,10 @@ table!(
     )
     .with_default("overtake");
 
-    const ON_EXHAUSTED: Setting<OnExhausted> = key(
+    const ON_EXHAUSTED: Setting<()> = key(
         "on-exhausted",
-        &[
-            ("continue", OnExhausted::Continue),
-            ("follow", OnExhausted::Follow),
-        ],
-        r#"When a record becomes a dead letter, the records parked behind it are handled (`"continue"`) or become dead letters `predecessor-dead` (`"follow"`). Default: {default}."#,
+        &[("continue", ())],
+        r#"When a record becomes a dead letter, the records parked behind it are handled. Default: {default}."#,
     )
     .with_default("continue");
 

@@ -227,7 +227,7 @@ impl Endpoints {
 /// Parses `retry`, and checks it and the handler against the order.
 fn read_retry(section: &Section<'_>, ends: &Endpoints, order: &OrderPolicy) -> Retry {
     let mut retry = Retry::read(section);
-    retry.check_tiers_for(section.parser, &order.guard);
+    retry.check_tiers_for(section.parser, &order.mode);
     if ends.consumer.is_some() {
         handler::consumer::check(section, order);
         retry.in_place.executions = 1;
@@ -239,7 +239,7 @@ fn read_retry(section: &Section<'_>, ends: &Endpoints, order: &OrderPolicy) -> R
     {
         retry.verify_unknown(section.parser);
     }
-    if order.is_strict {
+    if order.is_strict() {
         strict::check_pipeline(section);
     }
     retry

@@ -10,7 +10,7 @@ use crate::name::header;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::shape::{OFF, Shape, TableKeys};
-use redrive_core::config::policy::{Guard, InPlace, RetrySchedule, UnknownOutcome};
+use redrive_core::config::policy::{InPlace, OrderMode, RetrySchedule, UnknownOutcome};
 use redrive_core::failure::rule::{Condition, Rule};
 use redrive_core::record::HeaderName;
 use redrive_core::record::class::Class;
@@ -92,8 +92,8 @@ impl Retry {
     }
 
     /// Reports a `contiguous` guard without a tier.
-    pub(crate) fn check_tiers_for(&self, parser: &Parser<'_>, guard: &Guard) {
-        if matches!(guard, Guard::Contiguous(_)) {
+    pub(crate) fn check_tiers_for(&self, parser: &Parser<'_>, mode: &OrderMode) {
+        if mode.is_contiguous() {
             let waits = "a record beyond the held-record limit waits in the first tier";
             self.need_tier(
                 parser,

@@ -8,7 +8,7 @@ use crate::cli::check::lines::Lines;
 use crate::cli::check::{handler, redact_query, unwrap};
 use redrive_core::config::limits::{BreakerPolicy, BreakerRule, ByShare, Fraction, Limits};
 use redrive_core::config::options::{BreakerCounts, CommitOrder};
-use redrive_core::config::policy::{Guard, OrderKey, Policy, UnknownOutcome};
+use redrive_core::config::policy::{OrderKey, OrderMode, Policy, UnknownOutcome};
 use redrive_core::config::tenant::TenantLimits;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
@@ -31,7 +31,7 @@ pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
     lines.add_each("verify", pipeline.handler.verify().map(describe_verify));
     if let Some(name) = &policy.due {
         let mut text = format!("at the time in header {}", name.as_str());
-        if policy.order.is_strict {
+        if policy.order.is_strict() {
             text.push_str("; a delayed record holds the later records of its key");
         }
         lines.add("due", text);
@@ -211,20 +211,20 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
     let policy = &pipeline.policy;
     let http = pipeline.handler.http();
     let mut warnings = Vec::new();
-    if policy.due.is_some() && matches!(policy.order.guard, Guard::Contiguous(_)) {
+    if policy.due.is_some() && policy.order.mode.is_contiguous() {
         warnings.push(
             "a version that waits for its `due` time does not hold a gap open, so later versions may become dead letters \
              `version-gap`: keep `gap-timeout` longer than any such wait".to_owned(),
         );
     }
-    if policy.due.is_some() && matches!(policy.order.guard, Guard::Latest(_)) {
+    if policy.due.is_some() && matches!(policy.order.mode, OrderMode::Latest(_)) {
         warnings.push(
             "a later record of a key cancels one that waits for its `due` time, which is then dropped as stale: \
              to deliver both, set `order.guard = \"strict\"`"
                 .to_owned(),
         );
     }
-    if policy.sources.is_some() && matches!(policy.order.guard, Guard::Contiguous(_)) {
+    if policy.sources.is_some() && policy.order.mode.is_contiguous() {
         warnings.push(
             "a version that is not copied from its source topic yet does not hold a gap open, so later versions may become \
              dead letters `version-gap`: keep `gap-timeout` longer than the copier can be behind"

@@ -3,8 +3,7 @@
 use serde_json::{Value, json};
 
 use redrive_core::config::policy::{
-    Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderKey, OrderPolicy, Source,
-    TombstoneVersion,
+    Contiguous, Equal, First, Latest, OrderKey, OrderMode, OrderPolicy, Source, TombstoneVersion,
 };
 use redrive_core::time::format_duration;
 
@@ -15,20 +14,18 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
         OrderKey::Partition => "by partition".to_owned(),
         OrderKey::Value(pointer) => format!("by `{pointer}` of the value"),
     };
-    let parks = match order.parks() {
-        None => "",
-        Some(OnExhausted::Continue) => ", parked behind a record that waits in a tier",
-        Some(OnExhausted::Follow) => {
-            ", parked behind a record that waits in a tier and dead-lettered with it"
-        }
+    let parks = if order.parks() {
+        ", parked behind a record that waits in a tier"
+    } else {
+        ""
     };
-    match &order.guard {
-        Guard::None if order.is_strict => Some(format!(
+    match &order.mode {
+        OrderMode::Strict => Some(format!(
             "{key}, strict: every record in source order; a dead letter stops its key until it is replayed or closed"
         )),
-        Guard::None if order.key == OrderKey::Record && parks.is_empty() => None,
-        Guard::None => Some(format!("{key}{parks}")),
-        Guard::Contiguous(Contiguous {
+        OrderMode::None if order.key == OrderKey::Record => None,
+        OrderMode::None | OrderMode::Key => Some(format!("{key}{parks}")),
+        OrderMode::Contiguous(Contiguous {
             version,
             gap_timeout,
             first,
@@ -45,14 +42,14 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
                 "{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"
             ))
         }
-        Guard::Latest(_) if order.uses_offsets() => {
+        OrderMode::Latest(_) if order.uses_offsets() => {
             Some(format!("{key}, latest source offset{parks}"))
         }
-        Guard::Latest(Latest {
+        OrderMode::Latest(Latest {
             version,
             equal,
             tombstone,
-            stale_output: _,
+            ..
         }) => {
             let version: Vec<_> = version.fields().iter().map(describe_source).collect();
             let equal = match equal {
@@ -128,7 +125,7 @@ fn version_warning(source: &Source) -> Option<String> {
 
 fn expiry_warning(order: &OrderPolicy) -> Option<String> {
     let after = format_duration(order.forget_after?);
-    let Guard::Contiguous(rules) = &order.guard else {
+    let OrderMode::Contiguous(rules) = &order.mode else {
         return None;
     };
     let then = match rules.first {
@@ -160,22 +157,18 @@ pub(super) fn to_json(order: &OrderPolicy) -> Value {
         OrderKey::Partition => json!("partition"),
         OrderKey::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),
     };
-    if order.is_strict {
+    if order.is_strict() {
         return json!({ "key": key, "guard": "strict", "while_retrying": "park", "held_bytes": order.held.bytes });
     }
-    let mut value = guard_to_json(&order.guard, key);
-    let on_exhausted = order.parks().map(|on_exhausted| match on_exhausted {
-        OnExhausted::Continue => "continue",
-        OnExhausted::Follow => "follow",
-    });
+    let mut value = guard_to_json(&order.mode, key);
     if let Some(table) = value.as_object_mut() {
         if order.uses_offsets() {
             table.insert("version".to_owned(), json!(["offset"]));
         }
-        let retrying = on_exhausted.map_or("overtake", |_| "park");
+        let retrying = if order.parks() { "park" } else { "overtake" };
         table.insert("while_retrying".to_owned(), json!(retrying));
-        if let Some(on_exhausted) = on_exhausted {
-            table.insert("on_exhausted".to_owned(), json!(on_exhausted));
+        if order.parks() {
+            table.insert("on_exhausted".to_owned(), json!("continue"));
         }
         if let Some(after) = order.forget_after {
             table.insert("forget_after".to_owned(), json!(format_duration(after)));
@@ -189,10 +182,12 @@ pub(super) fn to_json(order: &OrderPolicy) -> Value {
     value
 }
 
-fn guard_to_json(guard: &Guard, key: Value) -> Value {
-    match guard {
-        Guard::None => json!({ "key": key, "guard": "none" }),
-        Guard::Contiguous(Contiguous {
+fn guard_to_json(mode: &OrderMode, key: Value) -> Value {
+    match mode {
+        OrderMode::None | OrderMode::Key | OrderMode::Strict => {
+            json!({ "key": key, "guard": "none" })
+        }
+        OrderMode::Contiguous(Contiguous {
             version,
             gap_timeout,
             first,
@@ -207,11 +202,11 @@ fn guard_to_json(guard: &Guard, key: Value) -> Value {
                 First::At(first) => json!(first.0),
             },
         }),
-        Guard::Latest(Latest {
+        OrderMode::Latest(Latest {
             version,
             equal,
             tombstone,
-            stale_output: _,
+            ..
         }) => json!({
             "key": key,
             "guard": "latest",

@@ -1,7 +1,7 @@
 //! The warnings of `redrive check` about `unwrap`. Most of these mistakes cause no error at run time.
 
 use crate::cli::check::handler::conditions;
-use redrive_core::config::policy::{Guard, Source};
+use redrive_core::config::policy::{OrderMode, Source};
 use redrive_core::record::cdc::{self, SOURCE_FIELD};
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView, parts};
 use redrive_core::record::pointer::Pointer;
@@ -33,8 +33,7 @@ fn of_order(pipeline: &Pipeline) -> [(bool, &'static str); 3] {
     let is_column = |source: &Source| matches!(source, Source::Value(pointer) if names(pointer).first() != Some(&SOURCE_FIELD));
     [
         (
-            !order.is_strict
-                && (order.parks().is_none() || !matches!(order.guard, Guard::Latest(_))),
+            !order.is_strict() && (!order.parks() || !matches!(order.mode, OrderMode::Latest(_))),
             "Debezium leaves unchanged large columns out of an update, so an update that overtakes \
              a failed record can lose them; set \
              `order = { guard = \"latest\", version = \"offset\", while-retrying = \"park\" }`",

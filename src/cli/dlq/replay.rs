@@ -281,7 +281,7 @@ impl JobArgs {
             if order.kind == ReplayMode::Resend
                 && !context.client.pipeline().policy.order.is_guarded()
             {
-                let cause = if context.client.pipeline().policy.order.is_strict {
+                let cause = if context.client.pipeline().policy.order.is_strict() {
                     "`strict` drops nothing"
                 } else {
                     "the pipeline has no guard"

@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 
 use super::caller::Caller;
 use super::input;
-use redrive_core::config::policy::{First, Guard, Policy};
+use redrive_core::config::policy::{First, OrderMode, Policy};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::record::Record;
 use redrive_core::record::class::{Class, ReasonName};
@@ -93,7 +93,7 @@ pub(super) fn run(
         ..pipeline.policy.clone()
     };
     // Without the guard's state, any version but the first would be held behind a gap.
-    if let Guard::Contiguous(rules) = &mut policy.order.guard {
+    if let OrderMode::Contiguous(rules) = &mut policy.order.mode {
         rules.first = First::Any;
     }
     let policy = Arc::new(policy);
@@ -186,7 +186,12 @@ impl Worker {
         let mut policy = Arc::clone(policy);
         // Without the state of its key, a retry or a replay would count as superseded.
         if policy.order.uses_offsets() && unread.0 != Lane::Source {
-            Arc::make_mut(&mut policy).order.guard = Guard::None;
+            let order = &mut Arc::make_mut(&mut policy).order;
+            order.mode = if order.parks() {
+                OrderMode::Key
+            } else {
+                OrderMode::None
+            };
         }
         // The responder sends the record as a batch of one.
         Arc::make_mut(&mut policy).batch = None;

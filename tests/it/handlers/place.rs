@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive::Delivery;
 use redrive_core::config::policy::{
-    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
+    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderMode, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
@@ -75,7 +75,7 @@ fn policy() -> Policy {
             named: Vec::new(),
         },
         identity: IdentityPolicy::default(),
-        order: OrderPolicy::default(),
+        order: OrderMode::None.into(),
         in_place: InPlace {
             executions: 1,
             base: LONG,

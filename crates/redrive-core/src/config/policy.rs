@@ -350,33 +350,39 @@ impl fmt::Display for Source {
 pub struct OrderPolicy {
     /// The key within which records are ordered.
     pub key: OrderKey,
-    /// The version check that stops an older version from following a newer one.
-    pub guard: Guard,
-    /// What happens to later records of a key while one of its records waits in a tier.
-    pub retrying: WhileRetrying,
+    /// What the order guarantees.
+    pub mode: OrderMode,
     /// The limits on held records.
     pub held: HeldBounds,
     /// How long after its last effect a key's state expires. `None` means never.
     pub forget_after: Option<Duration>,
-    /// Whether a dead letter stops its key, and a delayed record holds it. Records are then parked,
-    /// and have no versions.
-    pub is_strict: bool,
+}
+
+impl From<OrderMode> for OrderPolicy {
+    fn from(mode: OrderMode) -> Self {
+        Self {
+            mode,
+            ..Self::default()
+        }
+    }
 }
 
 impl OrderPolicy {
-    /// Returns whether the pipeline has a guard.
+    /// Returns whether records have versions that are compared.
     pub const fn is_guarded(&self) -> bool {
-        match self.guard {
-            Guard::None => false,
-            Guard::Latest(_) | Guard::Contiguous(_) => true,
-        }
+        matches!(self.mode, OrderMode::Latest(_) | OrderMode::Contiguous(_))
+    }
+
+    /// Returns whether a dead letter stops its key, and a delayed record holds it.
+    pub const fn is_strict(&self) -> bool {
+        matches!(self.mode, OrderMode::Strict)
     }
 
     /// Returns whether the version is the source offset.
     pub const fn uses_offsets(&self) -> bool {
         matches!(
-            self.guard,
-            Guard::Latest(Latest {
+            self.mode,
+            OrderMode::Latest(Latest {
                 version: VersionSource::Offset,
                 ..
             })
@@ -385,22 +391,19 @@ impl OrderPolicy {
 
     /// Whether records are held behind their key, by version or by arrival.
     pub const fn holds(&self) -> bool {
-        self.parks().is_some() || matches!(self.guard, Guard::Contiguous(_))
+        self.mode.holds()
     }
 
-    /// If records are parked behind a retry, returns what happens to them when it is dead-lettered.
-    pub const fn parks(&self) -> Option<OnExhausted> {
-        match self.retrying {
-            WhileRetrying::Overtake => None,
-            WhileRetrying::Park(on_exhausted) => Some(on_exhausted),
-        }
+    /// Returns whether records are held behind a retry of their key, in arrival order.
+    pub const fn parks(&self) -> bool {
+        self.mode.parks()
     }
 
     /// Returns how long a version waits for its predecessors under `guard = "contiguous"`.
     pub const fn gap_timeout(&self) -> Option<Duration> {
-        match &self.guard {
-            Guard::Contiguous(rules) => Some(rules.gap_timeout),
-            Guard::None | Guard::Latest(_) => None,
+        match &self.mode {
+            OrderMode::Contiguous(rules) => Some(rules.gap_timeout),
+            OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_) => None,
         }
     }
 
@@ -411,10 +414,10 @@ impl OrderPolicy {
 
     /// Returns the topic that receives stale records, if any.
     pub const fn stale_output(&self) -> Option<&TopicName> {
-        match &self.guard {
-            Guard::Latest(Latest { stale_output, .. })
-            | Guard::Contiguous(Contiguous { stale_output, .. }) => stale_output.as_ref(),
-            Guard::None => None,
+        match &self.mode {
+            OrderMode::Latest(Latest { stale_output, .. })
+            | OrderMode::Contiguous(Contiguous { stale_output, .. }) => stale_output.as_ref(),
+            OrderMode::None | OrderMode::Key | OrderMode::Strict => None,
         }
     }
 
@@ -433,10 +436,10 @@ impl OrderPolicy {
 
     /// Returns the locations of the version. Empty without a guard, and for offsets.
     pub fn versions(&self) -> &[Source] {
-        match &self.guard {
-            Guard::None => &[],
-            Guard::Latest(rules) => rules.version.fields(),
-            Guard::Contiguous(rules) => &rules.version,
+        match &self.mode {
+            OrderMode::None | OrderMode::Key | OrderMode::Strict => &[],
+            OrderMode::Latest(rules) => rules.version.fields(),
+            OrderMode::Contiguous(rules) => &rules.version,
         }
     }
 }
@@ -453,16 +456,42 @@ pub enum OrderKey {
     Value(Pointer),
 }
 
-/// The version check that stops an older version from following a newer one.
+/// What a pipeline guarantees for the records of one key. In every mode they are handled one at a
+/// time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Guard {
-    /// Versions are ignored.
-    #[default]
+pub enum OrderMode {
+    /// Later records overtake a retry.
     None,
+    /// Later records wait behind a retry, and continue after its dead letter.
+    #[default]
+    Key,
+    /// Later records wait behind a retry, a delayed record and a dead letter.
+    Strict,
     /// Only a version newer than the newest applied one is handled.
     Latest(Latest),
     /// Only the version after the applied one is handled. Later ones are held until their turn.
     Contiguous(Contiguous),
+}
+
+impl OrderMode {
+    /// Returns whether records are held behind a retry of their key, in arrival order.
+    pub const fn parks(&self) -> bool {
+        match self {
+            Self::Key | Self::Strict => true,
+            Self::Latest(rules) => matches!(rules.retrying, WhileRetrying::Park),
+            Self::None | Self::Contiguous(_) => false,
+        }
+    }
+
+    /// Returns whether records are held behind their key by version.
+    pub const fn is_contiguous(&self) -> bool {
+        matches!(self, Self::Contiguous(_))
+    }
+
+    /// Returns whether records are held behind their key, by version or by arrival.
+    pub const fn holds(&self) -> bool {
+        self.parks() || self.is_contiguous()
+    }
 }
 
 /// The settings of `guard = "contiguous"`.
@@ -505,17 +534,7 @@ pub enum WhileRetrying {
     #[default]
     Overtake,
     /// They are held in arrival order.
-    Park(OnExhausted),
-}
-
-/// What happens to held records when the record ahead of them is dead-lettered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OnExhausted {
-    /// They are handled.
-    #[default]
-    Continue,
-    /// They are dead-lettered too, with the reason `predecessor-dead`.
-    Follow,
+    Park,
 }
 
 /// The limits on held records.
@@ -561,6 +580,8 @@ pub struct Latest {
     pub equal: Equal,
     /// How a tombstone without a version is treated.
     pub tombstone: TombstoneVersion,
+    /// What happens to later records of a key while one of its records waits in a tier.
+    pub retrying: WhileRetrying,
     /// The topic that receives stale records, if any.
     pub stale_output: Option<TopicName>,
 }

@@ -107,7 +107,8 @@ pub enum Reason {
     VersionConflict,
     /// The preceding versions did not arrive within the gap timeout.
     VersionGap,
-    /// The record was held behind a record of the same key that was dead-lettered.
+    /// The record was held behind a record of the same key that was dead-lettered. Only releases up
+    /// to 0.5.0 write it.
     PredecessorDead,
     /// The value is not in the configured format.
     DecodeFailed,

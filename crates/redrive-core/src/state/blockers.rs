@@ -46,7 +46,8 @@ pub struct DeadPredecessor {
     pub origin: Origin,
     /// Its version, where the pipeline has a guard.
     pub version: Option<Version>,
-    /// Held records up to this position are dead-lettered too. With `None` they continue.
+    /// Only releases up to 0.5.0 set this, for `on-exhausted = "follow"`. The task that restores
+    /// such a marker deletes it.
     pub followed_to: Option<i64>,
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::config::policy::{First, Guard, OrderPolicy};
+use crate::config::policy::{First, OrderMode, OrderPolicy};
 use crate::record::position::{Offset, OffsetRange};
 use crate::state::finished::FinishedOffsets;
 use crate::state::guard::{SourcePosition, Version};
@@ -173,7 +173,7 @@ impl MirroredTask<'_> {
 
 impl<'a> KeyHistory<'a> {
     const fn is_contiguous(&self) -> bool {
-        matches!(self.order.guard, Guard::Contiguous(_))
+        self.order.mode.is_contiguous()
     }
 
     /// Whether the record's version was applied, if the record is finished.
@@ -186,7 +186,7 @@ impl<'a> KeyHistory<'a> {
     }
 
     fn first_version(&self) -> Option<Version> {
-        let Guard::Contiguous(rules) = &self.order.guard else {
+        let OrderMode::Contiguous(rules) = &self.order.mode else {
             return None;
         };
         match rules.first {
@@ -198,8 +198,8 @@ impl<'a> KeyHistory<'a> {
     /// The records that have no result, and that the guard has no reason to drop. `before` was
     /// applied before the first record was written.
     fn unproven(&self, before: Option<Applied<'_>>) -> Vec<&'a MirroredRecord> {
-        let is_latest = matches!(self.order.guard, Guard::Latest(_));
-        let overtakes = is_latest && self.order.parks().is_none();
+        let is_latest = matches!(self.order.mode, OrderMode::Latest(_));
+        let overtakes = is_latest && !self.order.parks();
         let finished = || {
             self.records
                 .iter()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{PartReader, put_part};
-use crate::config::policy::{Guard, OrderKey, OrderPolicy};
+use crate::config::policy::{OrderKey, OrderMode, OrderPolicy};
 use crate::ingest;
 use crate::record::envelope::Envelope;
 use crate::record::headers::held_fate::HeldFate;
@@ -123,18 +123,18 @@ impl<'a> Held<'a> {
             }
             OrderKey::Record | OrderKey::Partition => order.key_of(envelope) == Some(key),
         };
-        let judged = match order.guard {
-            Guard::None => true,
-            Guard::Latest(_) if order.uses_offsets() => {
+        let judged = match order.mode {
+            OrderMode::None | OrderMode::Key | OrderMode::Strict => true,
+            OrderMode::Latest(_) if order.uses_offsets() => {
                 envelope.version.is_some() || envelope.life.replay.is_some()
             }
-            Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
-            Guard::Contiguous(_) => envelope.version == Some(Version(position)),
+            OrderMode::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
+            OrderMode::Contiguous(_) => envelope.version == Some(Version(position)),
         };
         // Only a deferred version has a gap.
         let is_kind = match HeldFate::of(envelope) {
-            Some(_) => order.is_strict,
-            None => order.parks().is_none() || self.due.is_zero(),
+            Some(_) => order.is_strict(),
+            None => !order.parks() || self.due.is_zero(),
         };
         order.holds() && is_kind && of_key && judged
     }

@@ -7,7 +7,7 @@ use super::{
     Applied, BadStateEntry, Blockers, EARLIER_BASES_KEY, EarlierBases, GuardKey, Held, LatestState,
     OffsetBase, OffsetState, StateEntry, Stop, StoredAttempts, TaskClock, is_held_key, read_value,
 };
-use crate::config::policy::{Guard, OrderPolicy};
+use crate::config::policy::{OrderMode, OrderPolicy};
 use crate::record::Header;
 use crate::record::position::Offset;
 use crate::state::commit_mark::ResumeState;
@@ -69,9 +69,11 @@ impl Keys {
             stops: BTreeMap::new(),
             clock: Duration::ZERO,
             has_unread_tier: false,
-            latest: match &order.guard {
-                Guard::Latest(rules) => Some(LatestState::new(hasher, rules)),
-                Guard::None | Guard::Contiguous(_) => None,
+            latest: match &order.mode {
+                OrderMode::Latest(rules) => Some(LatestState::new(hasher, rules)),
+                OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Contiguous(_) => {
+                    None
+                }
             },
             offsets: order.uses_offsets().then(OffsetState::default),
             has_grown: false,
@@ -257,7 +259,7 @@ impl Keys {
 
     /// Returns how many stopped keys the current ordering settings would let continue.
     pub fn ignored_stops(&self) -> usize {
-        if self.order.is_strict {
+        if self.order.is_strict() {
             0
         } else {
             self.stops.len()
@@ -300,7 +302,7 @@ impl Keys {
                 ..
             }) => {
                 // After a switch from another guard, the sequence starts at the applied version.
-                let counts = matches!(self.order.guard, Guard::Contiguous(_));
+                let counts = self.order.mode.is_contiguous();
                 let tag = if counts {
                     first.unwrap_or(version).as_tag()
                 } else {

@@ -27,7 +27,7 @@ mod placement_check;
 mod returns;
 mod round;
 
-use crate::config::policy::{Guard, OrderKey, OrderPolicy, Policy};
+use crate::config::policy::{OrderKey, OrderPolicy, Policy};
 use crate::config::sources::Placement;
 use crate::record::Header;
 use crate::record::position::{Lane, Offset, Partition, TopicName};
@@ -226,7 +226,7 @@ impl<'a> KeyEntries<'a> {
 
     /// Whether the entries cannot be merged in `to`.
     fn is_in_conflict(&self, order: &OrderPolicy, to: Partition) -> bool {
-        let counts = matches!(order.guard, Guard::Contiguous(_));
+        let counts = order.mode.is_contiguous();
         let mut neighbours = self.held.iter().zip(self.held.iter().skip(1));
         // Each task numbers its parked records independently.
         let collides = neighbours.any(|((on, position, ..), (other, next, ..))| {

@@ -75,7 +75,7 @@ pub fn has_unordered_retries(
         offsets.stored.is_none() && offsets.has_history || had_offset_guard == Some(false)
     };
     let offsets = keys.and_then(|keys| keys.offsets.as_ref());
-    order.parks().is_some() && (is_unfinished || has_not_held)
+    order.parks() && (is_unfinished || has_not_held)
         || offsets.is_some_and(|offsets| is_unfinished || lacks_versions(offsets))
 }
 

@@ -75,7 +75,7 @@ pub(super) fn apply_fallback(
         None
     };
     let verdict = Verdict { class, reason };
-    if cx.policy.order.is_strict && settled.fate.hold_position().is_some() {
+    if cx.policy.order.is_strict() && settled.fate.hold_position().is_some() {
         return settled.envelope.value.is_some()
             && strict::hold_by_reference(task, id, verdict, detail).is_some();
     }

@@ -72,7 +72,7 @@ pub(super) fn cancel(
         }
     };
     // After a rewind, its dead letter would release the key in place of the retry.
-    if cx.policy.order.is_strict && task.order.is_blocker(&envelope, &cx.policy.order) {
+    if cx.policy.order.is_strict() && task.order.is_blocker(&envelope, &cx.policy.order) {
         return Err("it also waits for a retry: cancel that first");
     }
     let skip = ordering::skip_for_cancel(task, &envelope, cx)?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::config::policy::Guard;
 use redrive_core::failure::classify::classify_undecodable;
 use redrive_core::ingest::{self, Defect, NoOperationId};
 use redrive_core::operator::control::Reply;
@@ -539,11 +538,7 @@ pub(super) fn check_before_delivery(
     }
     match admission {
         // Its version must pass the guard, or the next one would wait for it.
-        admission @ Admission::Deliver { .. }
-            if matches!(cx.policy.order.guard, Guard::Contiguous(_)) =>
-        {
-            admission
-        }
+        admission @ Admission::Deliver { .. } if cx.policy.order.mode.is_contiguous() => admission,
         Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } => {
             let fate = Disposition::Filtered;
             Admission::Settle { envelope, fate }

@@ -131,7 +131,7 @@ pub(super) fn release(
         let demand = dispatcher
             .turns
             .demand(&task.deferral, task.partition, &tenant, cx);
-        if cx.policy.order.parks().is_some() {
+        if cx.policy.order.parks() {
             let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
             task.deferral.park(&tenant, key);
         }

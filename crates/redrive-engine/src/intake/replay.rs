@@ -221,7 +221,7 @@ fn drop_or_delay(
     }
     let mut envelope = Arc::clone(envelope);
     let due = if let Admission::Settle { fate, .. } = &admission {
-        if !cx.policy.order.is_strict {
+        if !cx.policy.order.is_strict() {
             return admission;
         }
         let Some(fate) = strict::fate_for_head(Lane::Replay, &envelope, fate) else {

@@ -1,6 +1,6 @@
 //! Times out the version gaps before held records, and runs the clock that measures them.
 
-use redrive_core::config::policy::Guard;
+use redrive_core::config::policy::OrderMode;
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::guard::Version;
 use redrive_core::worker::read::EndLookup;
@@ -10,7 +10,7 @@ use crate::delivery::TaskId;
 use crate::lane::CHECKPOINT_INTERVAL;
 use crate::outbox::Timer;
 use crate::output::Output;
-use crate::state::ordering::store::{KeyStore, OrderMode};
+use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -67,7 +67,7 @@ pub(crate) fn on_save_timer(task: &mut Task, cx: &mut Context<'_>) {
 /// Expires the gaps that have timed out. A gap expires only once no tier holds a record that could
 /// fill it, and the source is read up to its end offset at the timeout.
 pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
-    let Guard::Contiguous(rules) = &cx.policy.order.guard else {
+    let OrderMode::Contiguous(rules) = &cx.policy.order.mode else {
         return;
     };
     let id = task.id();
@@ -106,7 +106,7 @@ pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
 
 /// Sets the timers for the first gap timeout and for saving the clock.
 fn set_timers(store: &mut KeyStore, task: TaskId, cx: &mut Context<'_>) {
-    if store.mode != OrderMode::Contiguous {
+    if !store.mode.is_contiguous() {
         return;
     }
     let Some(at) = store

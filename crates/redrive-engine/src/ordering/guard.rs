@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{Contiguous, First, Guard, Latest, Policy};
+use redrive_core::config::policy::{Contiguous, First, Latest, OrderMode, Policy};
 use redrive_core::record::cdc::PARTIAL_ROW;
 use redrive_core::record::class::{Reason, ReasonName};
 use redrive_core::record::completeness::Completeness;
@@ -37,7 +37,7 @@ use crate::state::ordering::KeyOrder;
 use crate::state::ordering::held::gaps::HeldAt;
 use crate::state::ordering::held::{HeldStage, KeyState};
 use crate::state::ordering::offsets::is_current;
-use crate::state::ordering::store::{KeyStore, OrderMode, is_forced};
+use crate::state::ordering::store::{KeyStore, is_forced};
 use crate::task::Task;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,14 +92,14 @@ pub(super) fn evaluate(
             return Evaluation::Dispatch;
         }
     };
-    let (newest, follows) = match cx.policy.order.guard {
+    let (newest, follows) = match cx.policy.order.mode {
         // Without versions, a record gets its dependency when it is settled.
-        Guard::None => (None, None),
-        Guard::Latest(_) | Guard::Contiguous(_) => store.newest(key, (id.lane, id.offset)),
+        OrderMode::None | OrderMode::Key | OrderMode::Strict => (None, None),
+        OrderMode::Latest(_) | OrderMode::Contiguous(_) => store.newest(key, (id.lane, id.offset)),
     };
     pending.follows = follows;
     align_version(store, key, &mut pending, newest, cx);
-    let is_contiguous = store.mode == OrderMode::Contiguous;
+    let is_contiguous = store.mode.is_contiguous();
     let lane = pending.read_from.acts_as(id.lane);
     let source = tombstone::TaskSource {
         topic: &cx.policy.source,
@@ -150,7 +150,7 @@ pub(super) fn evaluate(
             return Evaluation::PassKeyOn;
         }
     }
-    let decided = if cx.policy.order.is_strict {
+    let decided = if cx.policy.order.is_strict() {
         strict::take_fate(&mut pending.envelope, id.lane, cx)
     } else {
         None
@@ -197,8 +197,8 @@ pub(super) fn is_out_of_sequence(
     pending: &ActiveDelivery,
     policy: &Policy,
 ) -> bool {
-    let (Guard::Contiguous(rules), Some(store), Some(version)) =
-        (&policy.order.guard, &keys.store, pending.envelope.version)
+    let (OrderMode::Contiguous(rules), Some(store), Some(version)) =
+        (&policy.order.mode, &keys.store, pending.envelope.version)
     else {
         return false;
     };
@@ -216,7 +216,7 @@ pub(crate) fn check_skip(
 ) -> Result<String, String> {
     let partition = task.partition;
     let pipeline = &policy.name;
-    if !matches!(policy.order.guard, Guard::Contiguous(_)) {
+    if !policy.order.mode.is_contiguous() {
         return Err(format!(
             "pipeline `{pipeline}` counts no versions: its guard is not `contiguous`"
         ));
@@ -274,8 +274,8 @@ pub(crate) fn skip_for_cancel(
     cx: &Context<'_>,
 ) -> Result<Option<Skip>, &'static str> {
     let order = &cx.policy.order;
-    let (Guard::Contiguous(rules), Some(store), Some(key), Some(to)) = (
-        &order.guard,
+    let (OrderMode::Contiguous(rules), Some(store), Some(key), Some(to)) = (
+        &order.mode,
         task.order.store.as_deref(),
         order.key_of(envelope),
         envelope.version.and_then(Version::before),
@@ -371,21 +371,21 @@ fn decide(
     newest: Option<Entry>,
     cx: &Context<'_>,
 ) -> Decision {
-    if cx.policy.order.is_strict {
+    if cx.policy.order.is_strict() {
         return match pending.read_from.held_position() {
             _ if strict::is_head(store, key, lane, pending) => Decision::Admit(None),
             Some(position) => Decision::HoldAgain(position),
             None => settle_as(strict::hold(store, key)),
         };
     }
-    if cx.policy.order.parks().is_some()
+    if cx.policy.order.parks()
         && let Some(decision) = decide_parking(store, key, lane, pending, cx)
     {
         return decision;
     }
-    match &cx.policy.order.guard {
-        Guard::None => Decision::Admit(None),
-        Guard::Latest(rules) => {
+    match &cx.policy.order.mode {
+        OrderMode::None | OrderMode::Key | OrderMode::Strict => Decision::Admit(None),
+        OrderMode::Latest(rules) => {
             let decision = match store.offsets {
                 Some(_) => decide_offset(store, key, lane, newest, &pending.envelope),
                 None => decide_latest(rules, store, key, lane, newest, pending, source),
@@ -394,7 +394,7 @@ fn decide(
             let rejection = is_checked.then(|| reject_partial_row(store, key, newest, pending, cx));
             rejection.flatten().unwrap_or(decision)
         }
-        Guard::Contiguous(rules) => decide_contiguous(rules, store, key, newest, pending, cx),
+        OrderMode::Contiguous(rules) => decide_contiguous(rules, store, key, newest, pending, cx),
     }
 }
 
@@ -487,12 +487,11 @@ fn reject_partial_row(
     {
         return None;
     }
-    let next = match cx.policy.order.parks() {
-        Some(_) => {
-            "replay the key's dead letters together with --key, after reopening that case if it is \
-             closed, or send the whole row with a snapshot"
-        }
-        None => "replay this record after it, and set `order.while-retrying = \"park\"`",
+    let next = if cx.policy.order.parks() {
+        "replay the key's dead letters together with --key, after reopening that case if it is \
+         closed, or send the whole row with a snapshot"
+    } else {
+        "replay this record after it, and set `order.while-retrying = \"park\"`"
     };
     let detail = match failed {
         EarlierFailure::Version(failed) => format!(

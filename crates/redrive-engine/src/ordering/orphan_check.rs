@@ -73,7 +73,7 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
         let origins = store
             .held
             .finish_orphan_check(window.filter_map(|entry| entry.stage.settled()), |key| {
-                cx.policy.order.is_strict && !store.stops.contains(key)
+                cx.policy.order.is_strict() && !store.stops.contains(key)
             });
         if !origins.is_empty() {
             cx.outbox

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use redrive_core::config::policy::{First, Guard};
+use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::state::guard::{Entry, KeyHash};
 
@@ -14,7 +14,7 @@ use crate::deferral::digest;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, Effect, LaneOffset, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::lane::LaneState;
-use crate::state::ordering::store::{KeyStore, OrderMode, Staged};
+use crate::state::ordering::store::{KeyStore, Staged, dead_predecessor};
 use crate::task::Task;
 
 /// The settled record `id` could not be written, and its fate was changed to a dead letter. It had
@@ -41,7 +41,7 @@ pub(crate) fn on_dead_lettered(
     let (Some(key), settle_seq) = (settled.key, settled.settle_seq) else {
         return;
     };
-    if policy.is_strict {
+    if policy.is_strict() {
         // A replay that was stored before it reached the guard has not joined the line of its key.
         let is_unordered =
             matches!(
@@ -59,7 +59,7 @@ pub(crate) fn on_dead_lettered(
     if let Some(position) = before.hold_position() {
         store.held.cancel_hold(key, position);
     }
-    settled.dead_predecessor = store.dead_predecessor(settled, policy);
+    settled.dead_predecessor = dead_predecessor(settled);
     let envelope = Arc::clone(&settled.envelope);
     let lane = settled.read_from.acts_as(id.lane);
     write_ahead::on_refused(store, &task.lanes, key, lane, &envelope, effect, policy);
@@ -72,7 +72,7 @@ pub(crate) fn on_dead_lettered(
         Some(_) => unsettle_dependents(&mut task.lanes, store, key, settle_seq),
         None => VecDeque::new(),
     };
-    if let Guard::Contiguous(rules) = &policy.guard
+    if let OrderMode::Contiguous(rules) = &policy.mode
         && store.applied.get(key).is_none()
     {
         start_sequence(&mut task.lanes, id, key, rules.first);
@@ -80,7 +80,7 @@ pub(crate) fn on_dead_lettered(
     restage(&task.lanes, store, key);
     cx.outbox.mark_dirty(id.partition);
 
-    let version_was_reverted = effect.is_some() && store.mode == OrderMode::Contiguous;
+    let version_was_reverted = effect.is_some() && store.mode.is_contiguous();
     let waiting = version_was_reverted
         .then(|| store.waiting.take(key))
         .flatten();
@@ -151,7 +151,7 @@ fn restage(lanes: &[LaneState], store: &mut KeyStore, key: KeyHash) {
         left.sort_unstable_by_key(|settled| settled.settle_seq);
         store.held.rebuild_blockers(key, left.into_iter());
     }
-    match last_settled(lanes, key, store.mode) {
+    match last_settled(lanes, key, &store.mode) {
         Some(staged) => store.staged.insert(key, staged),
         None => store.staged.remove(&key),
     };
@@ -186,7 +186,7 @@ fn unsettle_dependents(
     key: KeyHash,
     settle_seq: u64,
 ) -> VecDeque<LaneOffset> {
-    let is_contiguous = store.mode == OrderMode::Contiguous;
+    let is_contiguous = store.mode.is_contiguous();
     let unsettled = unsettle(lanes, store, key, |settled| {
         // With a contiguous guard, the records that passed depend on it too.
         let depends =
@@ -264,7 +264,7 @@ fn settled_of(lanes: &[LaneState], key: KeyHash) -> impl Iterator<Item = &Settle
         .filter(move |settled| settled.key == Some(key))
 }
 
-fn last_settled(lanes: &[LaneState], key: KeyHash, mode: OrderMode) -> Option<Staged> {
+fn last_settled(lanes: &[LaneState], key: KeyHash, mode: &OrderMode) -> Option<Staged> {
     let with_effect = settled_of(lanes, key).filter(|settled| settled.effect.is_some());
     let newest = with_effect.max_by_key(|settled| settled.settle_seq);
     let last = if mode.holds() {

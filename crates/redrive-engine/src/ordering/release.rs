@@ -6,11 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{First, Guard, HELD_INDEX_BYTES, OrderKey};
+use redrive_core::config::policy::{First, HELD_INDEX_BYTES, OrderKey, OrderMode};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::ingest;
 use redrive_core::record::Record;
-use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
 
 use redrive_core::record::position::Lane;
@@ -23,14 +22,11 @@ use redrive_core::worker::read::HeldLoad;
 
 use super::{gap, orphan_check, strict};
 use crate::context::Context;
-use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
-use crate::dispatch::{Completion, Dispatcher};
-use crate::failure;
+use crate::delivery::{ActiveDelivery, ReadFrom, scheduled_as};
+use crate::dispatch::Dispatcher;
 use crate::output::Output;
 
 use crate::outbox::Timer;
-use crate::state::ordering::held::NextRelease;
-use crate::state::ordering::store::OrderMode;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -82,7 +78,7 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
     }
     let stores = tasks.iter().filter_map(|task| task.order.store.as_deref());
     let held: usize = stores.map(|store| store.held.count()).sum();
-    let is_strict = cx.policy.order.is_strict;
+    let is_strict = cx.policy.order.is_strict();
     let is_full = if is_strict {
         cx.memory
             .set_held_index(held.saturating_mul(HELD_INDEX_BYTES));
@@ -194,28 +190,23 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
     if store.stops.contains(key) {
         return;
     }
-    let next_version = match (store.newest_version(key), &cx.policy.order.guard) {
+    let next_version = match (store.newest_version(key), &cx.policy.order.mode) {
         (Some(newest), _) => newest.next(),
-        (None, Guard::Contiguous(rules)) => match rules.first {
+        (None, OrderMode::Contiguous(rules)) => match rules.first {
             First::At(first) => Some(first),
             First::Any => None,
         },
-        (None, Guard::None | Guard::Latest(_)) => None,
+        (None, OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_)) => None,
     };
-    let is_contiguous = store.mode == OrderMode::Contiguous;
-    let Some(next) = store.held.next_release(key, is_contiguous, next_version) else {
+    let is_contiguous = store.mode.is_contiguous();
+    let Some(position) = store.held.next_release(key, is_contiguous, next_version) else {
         return;
     };
-    let (NextRelease::Deliver(position) | NextRelease::FollowDead(position)) = next;
     let Some((tenant, mut envelope)) = store.held.release((key, position), offset) else {
         return;
     };
     // The key may have more records to release.
     store.held.wake(key);
-    let dead = store
-        .held
-        .get(key)
-        .and_then(|state| state.blockers.dead.clone());
     let record = store
         .held
         .get(key)
@@ -227,30 +218,10 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
     let Some(id) = task.next_held_id() else {
         return;
     };
-    let mut pending = Box::new(ActiveDelivery {
+    let pending = Box::new(ActiveDelivery {
         read_from: ReadFrom::Held(position),
         tenant,
         ..ActiveDelivery::new(envelope, Some(key))
     });
-    match next {
-        NextRelease::Deliver(_) => super::admit(task, id, cx.now.wall, pending, dispatcher, cx),
-        NextRelease::FollowDead(_) => {
-            let verdict = failure::permanent(Reason::PredecessorDead);
-            let origin = dead
-                .map(|dead| format!("`{}#1`", dead.origin))
-                .unwrap_or_default();
-            let detail = format!(
-                "the record of its key that it was held behind is the dead letter {origin}"
-            );
-            // The guard may yet take back the dead letter that it follows.
-            pending.life_before_guard = Some(Box::new(pending.envelope.life.clone()));
-            failure::record(&mut pending.envelope, Lane::Held, &verdict, detail, cx);
-            let completion = Completion {
-                id,
-                pending,
-                fate: Disposition::DeadLetter(verdict),
-            };
-            super::admit_settled(task, cx.now.wall, completion, dispatcher, cx);
-        }
-    }
+    super::admit(task, id, cx.now.wall, pending, dispatcher, cx);
 }

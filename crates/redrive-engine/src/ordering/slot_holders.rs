@@ -14,7 +14,7 @@ use crate::dispatch::{Dispatcher, job_slots};
 use crate::task::Task;
 
 pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {
-    let parks = cx.policy.order.parks().is_some();
+    let parks = cx.policy.order.parks();
     while let Some((owner, key, holder, holder_lane)) = find_blocked(task, cx) {
         let owner_lane = task.acts_as(owner);
         job_slots::stop_waiting(task, owner);
@@ -58,7 +58,7 @@ pub(crate) fn takes_key(task: &Task, envelope: &Envelope, key: KeyHash) -> bool 
 /// An owner that waits for a slot, its key, and the index in the key's queue and the lane of a
 /// slot's holder.
 fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, usize, Lane)> {
-    let parks = cx.policy.order.parks().is_some();
+    let parks = cx.policy.order.parks();
     task.dispatch.awaiting_job_slot().find_map(|owner| {
         let owner_lane = task.acts_as(owner);
         let can_leave = is_redelivery(owner_lane) && !cx.policy.schedule.delays.is_empty();

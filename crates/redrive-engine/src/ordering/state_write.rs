@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use redrive_core::config::policy::{Guard, OrderKey, OrderPolicy};
+use redrive_core::config::policy::{OrderKey, OrderMode, OrderPolicy};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
@@ -318,8 +318,8 @@ pub(crate) fn on_committed(
 
 fn applied_value(settled: &Settled, effect: &Effect, order: &OrderPolicy, now: Timestamp) -> Bytes {
     let envelope = &*settled.envelope;
-    let (first, fingerprint) = match order.guard {
-        Guard::Contiguous(_) => {
+    let (first, fingerprint) = match order.mode {
+        OrderMode::Contiguous(_) => {
             let is_applied = envelope.version == Some(effect.newest.version);
             let tag = if is_applied {
                 fingerprint(envelope.value.as_deref())
@@ -328,7 +328,9 @@ fn applied_value(settled: &Settled, effect: &Effect, order: &OrderPolicy, now: T
             };
             (Some(effect.newest.first()), tag)
         }
-        Guard::None | Guard::Latest(_) => (None, effect.newest.tag),
+        OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_) => {
+            (None, effect.newest.tag)
+        }
     };
     // The key of a request to skip versions is not a record key of the source.
     let has_record_key = matches!(order.key, OrderKey::Value(_))

@@ -16,7 +16,7 @@
 
 use std::sync::Arc;
 
-use redrive_core::config::policy::{First, Guard, OrderPolicy, Policy};
+use redrive_core::config::policy::{First, OrderMode, OrderPolicy, Policy};
 use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
@@ -38,7 +38,7 @@ use crate::lane::{self, LaneState};
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
 use crate::state::ordering::offsets::{OffsetVersions, is_current, is_first_delivery};
-use crate::state::ordering::store::{KeyStore, OrderMode, is_forced};
+use crate::state::ordering::store::{KeyStore, is_forced};
 use crate::task::Task;
 use crate::write::MAX_RECORDS;
 
@@ -105,10 +105,10 @@ pub(super) fn on_settled(
     };
     let at = (settled.id.lane, settled.id.offset);
     let lane = settled.read_from.acts_as(settled.id.lane);
-    let must_commit_success = if order.is_strict {
+    let must_commit_success = if order.is_strict() {
         policy.verifies() || policy.jobs.is_some()
     } else {
-        policy.verifies() && store.mode == OrderMode::Contiguous
+        policy.verifies() && store.mode.is_contiguous()
     };
 
     let (is_outstanding, is_predecessor) = match settled.fate {
@@ -130,7 +130,7 @@ pub(super) fn on_settled(
         store.waiting.set_predecessor(key, at);
     }
     // The rest concerns attempted versions.
-    if !matches!(order.guard, Guard::Latest(_)) {
+    if !matches!(order.mode, OrderMode::Latest(_)) {
         return;
     }
     let order_key = || {
@@ -361,16 +361,17 @@ pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, policy: &Policy
         return false;
     };
     let hash = store.applied.hash(key);
-    let must_follow = match &order.guard {
+    let must_follow = match &order.mode {
+        OrderMode::None | OrderMode::Key => false,
         // Only the head is older than they are.
-        Guard::None => order.is_strict && !store.stops.is_replayed_by(hash, envelope),
+        OrderMode::Strict => !store.stops.is_replayed_by(hash, envelope),
         // An earlier record would be stale if the replay started the sequence.
-        Guard::Contiguous(rules) => {
+        OrderMode::Contiguous(rules) => {
             matches!(rules.first, First::Any) && store.newest_version(hash).is_none()
         }
         // Its success would store no version, so the earlier records would be handled after it. An
         // expedited retry has had its turn.
-        Guard::Latest(_) => {
+        OrderMode::Latest(_) => {
             let life = &envelope.life;
             let is_new_replay = life.replay.is_some() && life.executions == 0;
             store.offsets.is_some() && is_new_replay && !is_forced(envelope)
@@ -378,7 +379,7 @@ pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, policy: &Policy
     };
     must_follow
         && !task.order.is_blocker(envelope, order)
-        && (order.is_strict && task.deferral.has_key(key)
+        && (order.is_strict() && task.deferral.has_key(key)
             || may_pass_source_record(task, key, envelope, policy))
 }
 
@@ -424,13 +425,13 @@ pub(crate) fn replay_wait(
             task.deferral.has_key_in(key, Section::Source)
                 && !has_earlier_deferred(&task.deferral, key, envelope)
         };
-        if !order.is_strict && key.is_some_and(precedes) && limit.unordered.is_none() {
+        if !order.is_strict() && key.is_some_and(precedes) && limit.unordered.is_none() {
             return Some(ReplayWait::Unread);
         }
         return Some(ReplayWait::Deferred);
     }
-    let (Guard::Latest(rules), Some(store), Some(source)) =
-        (&order.guard, &task.order.store, task.lane(Lane::Source))
+    let (OrderMode::Latest(rules), Some(store), Some(source)) =
+        (&order.mode, &task.order.store, task.lane(Lane::Source))
     else {
         return None;
     };
@@ -499,7 +500,7 @@ fn unapplied<'a>(
     envelope: &'a Envelope,
     order: &'a OrderPolicy,
 ) -> Option<Unapplied<'a>> {
-    if !matches!(order.guard, Guard::Latest(_)) {
+    if !matches!(order.mode, OrderMode::Latest(_)) {
         return None;
     }
     let version = envelope.version?;

@@ -16,7 +16,7 @@ use redrive_core::worker::event::Restored;
 use redrive_core::worker::status::KeyStatus;
 
 use self::offsets::OffsetVersions;
-use self::store::{KeyStore, OrderMode};
+use self::store::KeyStore;
 use crate::delivery::{LaneOffset, Settled};
 use crate::output::SourceWait;
 
@@ -129,17 +129,20 @@ impl KeyOrder {
     /// The hash of a source record's key, if the record would be parked and there is no room for that.
     pub(crate) fn overfull_key(&self, envelope: &Envelope, policy: &Policy) -> Option<KeyHash> {
         let order = &policy.order;
-        let key = order.parks().and_then(|_| self.key_of(envelope, order));
-        key.filter(|key| self.has_no_room_to_park(*key, policy))
+        if !order.parks() {
+            return None;
+        }
+        self.key_of(envelope, order)
+            .filter(|key| self.has_no_room_to_park(*key, policy))
     }
 
     /// Whether a new record of this key would be parked, and should be deferred instead.
     pub(crate) fn has_no_room_to_park(&self, key: KeyHash, policy: &Policy) -> bool {
         let store = self.store.as_deref();
-        let Some(store) = store.filter(|store| store.mode == OrderMode::Arrival) else {
+        let Some(store) = store.filter(|store| store.mode.parks()) else {
             return false;
         };
-        if policy.order.is_strict {
+        if policy.order.is_strict() {
             // A deferred record stays in the source, whose retention may end before its wait does.
             return store.worker_is_full && store.would_park(key);
         }

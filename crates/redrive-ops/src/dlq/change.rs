@@ -14,7 +14,7 @@ use crate::dlq::select::{CaseReader, NamedCases, stopping};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
 use crate::request::{PrepareError, PreparedRequest};
-use redrive_core::config::policy::{First, Guard};
+use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::operator::case::{Case, CaseId, Change, State};
 use redrive_core::operator::control::Command;
 
@@ -185,7 +185,7 @@ pub fn prepare_changes(
             then: None,
         }
     };
-    let first = if let Guard::Contiguous(rules) = &policy.order.guard {
+    let first = if let OrderMode::Contiguous(rules) = &policy.order.mode {
         Some(rules.first)
     } else {
         None

@@ -25,7 +25,7 @@ impl KeyHeads {
     /// Reads the state topic if the guard is `strict`.
     pub(crate) fn read(client: &PipelineClient) -> Result<Self, DlqError> {
         let mut state = StateCollector::new(KeySelection::Held);
-        if client.pipeline.policy.order.is_strict {
+        if client.pipeline.policy.order.is_strict() {
             let ranges = client.logs.ranges(&client.pipeline.state.name)?;
             client.logs.read_all(&ranges, |partition, record| {
                 state.take(&StateRecord {

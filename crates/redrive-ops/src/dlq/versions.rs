@@ -10,7 +10,7 @@ use crate::dlq::no_call::NoCall;
 use crate::error::DlqError;
 use redrive_codec::{Awaited, Codec};
 use redrive_core::config::options::DefaultId;
-use redrive_core::config::policy::{Guard, Latest, OrderKey, Source};
+use redrive_core::config::policy::{Latest, OrderKey, OrderMode, Source};
 use redrive_core::ingest;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::cdc::PARTIAL_ROW;
@@ -260,7 +260,7 @@ impl Versions<'_> {
         by_offset: Option<OffsetOrder>,
     ) -> Result<Option<Version>, NoCall> {
         let hash = self.hasher.hash(key);
-        match (&self.pipeline.policy.order.guard, by_offset) {
+        match (&self.pipeline.policy.order.mode, by_offset) {
             (_, Some(OffsetOrder::Stale | OffsetOrder::Superseded)) => Err(NoCall::Stale),
             (_, Some(OffsetOrder::Unknown)) => Err(NoCall::Rejected(Reason::NoVersion)),
             (_, Some(OffsetOrder::Pending)) => {
@@ -280,8 +280,8 @@ impl Versions<'_> {
                 self.check_partial_row((task, key), None, version, record)?;
                 Ok(None)
             }
-            (Guard::None, None) => Ok(None),
-            (Guard::Latest(rules), None) => {
+            (OrderMode::None | OrderMode::Key | OrderMode::Strict, None) => Ok(None),
+            (OrderMode::Latest(rules), None) => {
                 let applied = self.applied(key, task).map(|(_, entry)| entry.version);
                 let highest = applied.max(self.attempted(key, task));
                 let version = record
@@ -290,7 +290,7 @@ impl Versions<'_> {
                 self.check_partial_row((task, key), applied, version, record)?;
                 predict_latest(rules, self.of_task(task), hash, version, record).map(Some)
             }
-            (Guard::Contiguous(rules), None) => {
+            (OrderMode::Contiguous(rules), None) => {
                 let version = record.version.ok_or(NoCall::Rejected(Reason::NoVersion))?;
                 let applied = self.of_task(task).versions.get(hash);
                 match judge::contiguous(rules.first, applied, version) {
@@ -367,7 +367,7 @@ impl Versions<'_> {
     }
 
     fn is_parked(&self, task: Partition, key: &[u8]) -> bool {
-        self.pipeline.policy.order.parks().is_some()
+        self.pipeline.policy.order.parks()
             && self.blockers(task, key).is_some_and(Blockers::in_tiers)
     }
 

@@ -180,7 +180,7 @@ impl Changes {
             let plan = plan_task(mirror, &task, report);
             for source_record in &task.records {
                 let is_repeat = plan.repeats.contains(&source_record.record.offset);
-                if is_repeat && policy.order.is_strict {
+                if is_repeat && policy.order.is_strict() {
                     repeats.add(partition, source_record, &waiting);
                 }
                 let counts = &mut report.counts;

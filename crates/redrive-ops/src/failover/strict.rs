@@ -119,7 +119,7 @@ impl StoppingLetters {
     pub(super) fn read(mirror: &Mirror<'_>) -> Result<Self, OpsError> {
         let pipeline = &mirror.client.pipeline;
         let mut found = Self::default();
-        if !pipeline.policy.order.is_strict {
+        if !pipeline.policy.order.is_strict() {
             return Ok(found);
         }
         for task in mirror.source().iter().map(|log| log.partition) {
@@ -169,7 +169,7 @@ impl StoppingLetters {
     ) -> Stops {
         let policy = &mirror.client.pipeline.policy;
         let mut stops = Stops::default();
-        if !policy.order.is_strict {
+        if !policy.order.is_strict() {
             return stops;
         }
         let mut mirrored = BTreeMap::new();
@@ -283,7 +283,7 @@ pub(super) fn hold(mut orphans: Vec<Record>, policy: &Policy, now: Timestamp) ->
 
 /// Whether [`hold`] takes a copy. Any other becomes a dead letter at once.
 pub(super) fn can_hold(task: Partition, copy: &Record, repeats: &Repeats, policy: &Policy) -> bool {
-    if !policy.order.is_strict || copies::is_replay(copy) {
+    if !policy.order.is_strict() || copies::is_replay(copy) {
         return false;
     }
     let found = headers::read_held(copy).ok();

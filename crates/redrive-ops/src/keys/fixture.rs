@@ -6,8 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use redrive_core::config::policy::{
-    Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderPolicy, TombstoneVersion,
-    VersionSource, WhileRetrying,
+    Contiguous, Equal, First, Latest, OrderMode, OrderPolicy, TombstoneVersion, VersionSource,
 };
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -36,30 +35,27 @@ pub fn counting(first: First) -> OrderPolicy {
         stale_output: None,
     };
     OrderPolicy {
-        guard: Guard::Contiguous(rules),
+        mode: OrderMode::Contiguous(rules),
         ..OrderPolicy::default()
     }
 }
 
 pub fn latest() -> OrderPolicy {
-    let guard = Guard::Latest(Latest {
+    let mode = OrderMode::Latest(Latest {
         version: VersionSource::Fields(Vec::new()),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
+        retrying: Default::default(),
         stale_output: None,
     });
     OrderPolicy {
-        guard,
+        mode,
         ..OrderPolicy::default()
     }
 }
 
 pub fn strict() -> OrderPolicy {
-    OrderPolicy {
-        retrying: WhileRetrying::Park(OnExhausted::Continue),
-        is_strict: true,
-        ..OrderPolicy::default()
-    }
+    OrderMode::Strict.into()
 }
 
 pub fn origin(offset: i64) -> Origin {

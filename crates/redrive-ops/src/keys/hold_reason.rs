@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::keys::collect::{CollectedKey, HeldRecordInfo};
-use redrive_core::config::policy::{Contiguous, First, Guard, OrderPolicy};
+use redrive_core::config::policy::{Contiguous, First, OrderMode, OrderPolicy};
 use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::state::guard::Version;
 use redrive_core::state::{Blocker, DeadPredecessor};
@@ -15,7 +15,7 @@ const MAX_RANGES_SHOWN: usize = 3;
 pub(super) fn held(order: &OrderPolicy, of_key: &CollectedKey, place: i64) -> String {
     let held = of_key.held.get(&place);
     if let Some(fate) = held.and_then(|held| held.fate.as_ref())
-        && order.is_strict
+        && order.is_strict()
     {
         let then = match fate {
             HeldFate::Due(due) => format!("it is due at {}", due.to_rfc3339()),
@@ -30,21 +30,23 @@ pub(super) fn held(order: &OrderPolicy, of_key: &CollectedKey, place: i64) -> St
         };
         return format!("{}; {then}", parked(of_key, place));
     }
-    match &order.guard {
-        Guard::None | Guard::Latest(_)
+    match &order.mode {
+        OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_)
             if !order.holds() || held.is_some_and(|held| !held.due.is_zero()) =>
         {
             "held under a different `order`: its task starts only with that setting".to_owned()
         }
-        Guard::Contiguous(rules) => contiguous_reason(rules, of_key, place),
-        Guard::None | Guard::Latest(_) => parked(of_key, place),
+        OrderMode::Contiguous(rules) => contiguous_reason(rules, of_key, place),
+        OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_) => {
+            parked(of_key, place)
+        }
     }
 }
 
 /// The version to skip to in order to release the key's first held record. `None` if that record is
 /// already next, or if a possibly missing version is waiting in a tier.
 pub(super) fn skips_to(order: &OrderPolicy, of_key: &CollectedKey) -> Option<Version> {
-    let Guard::Contiguous(rules) = &order.guard else {
+    let OrderMode::Contiguous(rules) = &order.mode else {
         return None;
     };
     let first = *of_key.held.first_key_value()?.0;
@@ -172,10 +174,6 @@ fn parked(of_key: &CollectedKey, place: i64) -> String {
     if let Some(stop) = &of_key.stop {
         return format!("case {} has stopped its key", stop.case);
     }
-    let dead = of_key.blockers.dead.as_ref();
-    if let Some(dead) = dead.filter(|dead| dead.followed_to.is_some_and(|last| place <= last)) {
-        return format!("it follows the dead letter {}#1", dead.origin);
-    }
     match (
         of_key.blockers.waiting.as_slice(),
         of_key.held.range(..place).next_back(),
@@ -196,7 +194,6 @@ mod tests {
     use super::*;
     use crate::keys::collect::AppliedVersion;
     use crate::keys::fixture::counting;
-    use redrive_core::config::policy::{OnExhausted, WhileRetrying};
     use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
     use redrive_core::time::Timestamp;
 
@@ -315,13 +312,10 @@ mod tests {
 
     #[test]
     fn a_parked_record_names_its_blocker() {
-        let parks = OrderPolicy {
-            retrying: WhileRetrying::Park(OnExhausted::Follow),
-            ..OrderPolicy::default()
-        };
+        let parks = OrderPolicy::default();
         let mut of_key = key(None, &[0, 1]);
         assert!(held(&parks, &of_key, 0).starts_with("next in order"));
-        assert!(held(&OrderPolicy::default(), &of_key, 0).starts_with("held under a different"));
+        assert!(held(&OrderMode::None.into(), &of_key, 0).starts_with("held under a different"));
         of_key.blockers.waiting = vec![Blocker {
             origin: origin(4),
             version: None,
@@ -341,7 +335,7 @@ mod tests {
         });
         assert_eq!(
             held(&parks, &of_key, 1),
-            "it follows the dead letter orders/0/5#1"
+            "waiting for the record held at place 0"
         );
     }
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::collect::{CollectedKey, StateCollector};
 use super::report::{KeyStop, clock_of, millis};
-use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::time::Timestamp;
@@ -52,7 +52,7 @@ impl HeldKeyList {
             .map(|(at, of_key)| (of_key.since(), at, of_key))
             .collect();
         keys.sort_unstable_by_key(|(since, at, _)| (*since, *at));
-        let counts = matches!(order.guard, Guard::Contiguous(_));
+        let counts = order.mode.is_contiguous();
         let line = |(since, (key, partition), of_key): &(
             Option<Timestamp>,
             &(Vec<u8>, Partition),

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use super::collect::{AppliedVersion, CollectedKey, HeldRecordInfo, StateCollector};
 use super::hold_reason;
 use super::record_ref::RecordRef;
-use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::config::policy::{OrderMode, OrderPolicy};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redactor};
@@ -160,7 +160,7 @@ impl KeysReport {
             unknown: unknown.collect(),
             forget_after: order.forget_after.map(format_duration),
             uses_offsets: order.uses_offsets(),
-            is_strict: order.is_strict,
+            is_strict: order.is_strict(),
         }
     }
 }
@@ -187,9 +187,9 @@ impl KeyReport {
             }
         };
         let applied = of_key.applied.as_ref().map(|applied| applied.version);
-        let attempted = of_key
-            .attempted
-            .filter(|version| matches!(order.guard, Guard::Latest(_)) && Some(*version) > applied);
+        let attempted = of_key.attempted.filter(|version| {
+            matches!(order.mode, OrderMode::Latest(_)) && Some(*version) > applied
+        });
         let waiting = of_key.blockers.waiting.iter();
         let dead = of_key.blockers.dead.as_ref();
         Self {
@@ -274,7 +274,7 @@ impl HeldReport {
         (place, held): (i64, &HeldRecordInfo),
         clock: Duration,
     ) -> Self {
-        let counts = matches!(order.guard, Guard::Contiguous(_));
+        let counts = order.mode.is_contiguous();
         Self {
             place,
             version: counts.then_some(place),

@@ -187,8 +187,8 @@ impl Evidence {
             rejection: rejections.min_by_key(|rejection| rejection.age).cloned(),
             uncalled,
             dead_letters,
-            is_strict: policy.order.is_strict,
-            delays_hold_keys: policy.order.is_strict && policy.due.is_some(),
+            is_strict: policy.order.is_strict(),
+            delays_hold_keys: policy.order.is_strict() && policy.due.is_some(),
             ..Self::default()
         }
     }

@@ -284,7 +284,7 @@ impl<'a> LiveWorkers<'a> {
                 .into_iter()
                 .find(|known| known.as_str() == by);
             let why = match known {
-                Some(BlockedBy::Held) if pipeline.policy.order.is_strict => {
+                Some(BlockedBy::Held) if pipeline.policy.order.is_strict() => {
                     "held and deferred records have reached their memory limit, so the source is paused"
                         .to_owned()
                 }

@@ -302,7 +302,7 @@ impl<'a> Surveyor<'a> {
         if !conflicts.is_empty() {
             let count = counted(conflicts.len(), "key");
             let keys = list_keys(&conflicts, policy);
-            report.refusals.push(if policy.order.is_strict {
+            report.refusals.push(if policy.order.is_strict() {
                 format!(
                     "cannot move {count} with a stop, or with held records in two tasks: {keys}\n\
                      hint: run the workers, and replay or close the case of each stopped key first: `redrive versions ls --held`"

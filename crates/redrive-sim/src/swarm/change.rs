@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::policy::{Guard, OrderKey, OrderPolicy, Policy};
+use redrive_core::config::policy::{OrderKey, OrderMode, OrderPolicy, Policy};
 use redrive_core::state::repartition::Partitioner;
 
 use crate::plan::{Fault, Plan};
@@ -52,7 +52,7 @@ impl Plan {
         }
         let mut plan = self.judged_by_rows();
         let at = random.time(plan.faults_end / 5, plan.faults_end * 3 / 4);
-        let can_turn_on = !matches!(order.guard, Guard::Contiguous(_));
+        let can_turn_on = !order.mode.is_contiguous();
         let change = if can_turn_on && random.chance(35) {
             plan.turn_on_order(at, random)
         } else {
@@ -96,7 +96,7 @@ impl Plan {
         // A scheduled record joins its key late.
         policy.due = None;
         // Without room to be held, the many early versions of a calm plan pass through a tier for hours.
-        if matches!(policy.order.guard, Guard::Contiguous(_)) && self.is_calm() {
+        if policy.order.mode.is_contiguous() && self.is_calm() {
             policy.order.held = OrderPolicy::default().held;
         }
         plan
@@ -121,7 +121,7 @@ impl Plan {
             self.faults.push((stop_at, Fault::Drain { slot, restart }));
         }
         let before = Policy {
-            order: OrderPolicy::default(),
+            order: OrderMode::None.into(),
             partial_rows: false,
             ..Policy::clone(&self.policy)
         };

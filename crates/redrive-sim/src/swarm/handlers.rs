@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::{Guard, OrderPolicy, OwnConsumer, UnknownOutcome};
+use redrive_core::config::policy::{OrderMode, OwnConsumer, UnknownOutcome};
 use redrive_core::config::sources::Placement;
 
 use super::actions::Action;
@@ -22,7 +22,7 @@ impl Plan {
     pub fn with_consumer(&self) -> Option<Self> {
         let mut plan = self.clone();
         let swarm = plan.swarm.as_mut()?;
-        if self.policy.order.is_strict || !Random::new(self.seed ^ 0xc0_25e2).chance(20) {
+        if self.policy.order.is_strict() || !Random::new(self.seed ^ 0xc0_25e2).chance(20) {
             return None;
         }
         swarm.tenants = None;
@@ -52,7 +52,7 @@ impl Plan {
         policy.tenants = None;
         policy.due = None;
         policy.batch = None;
-        policy.order = OrderPolicy::default();
+        policy.order = OrderMode::None.into();
         policy.in_place.executions = 1;
         if policy.verifies() {
             policy.unknown = UnknownOutcome::Retry;
@@ -65,10 +65,10 @@ impl Plan {
     pub fn with_jobs(&self) -> Option<Self> {
         let mut random = Random::new(self.seed ^ 0x10_b5);
         let order = &self.policy.order;
-        let is_allowed = match order.guard {
-            Guard::None => true,
-            Guard::Latest(_) => order.parks().is_some(),
-            Guard::Contiguous(_) => false,
+        let is_allowed = match order.mode {
+            OrderMode::None | OrderMode::Key | OrderMode::Strict => true,
+            OrderMode::Latest(_) => order.parks(),
+            OrderMode::Contiguous(_) => false,
         };
         if self.swarm.is_none() || !is_allowed || !random.chance(40) {
             return None;

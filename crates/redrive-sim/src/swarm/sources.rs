@@ -25,7 +25,7 @@ impl Plan {
         let mut plan = self.clone();
         let policy = Arc::make_mut(&mut plan.policy);
         if policy.order.key == OrderKey::Record
-            && !policy.order.is_strict
+            && !policy.order.is_strict()
             && Random::new(self.seed ^ 0x7a_10e5).chance(30)
         {
             policy.order.key = OrderKey::Value("/id".parse().ok()?);

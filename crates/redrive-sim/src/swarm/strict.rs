@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use redrive_core::config::policy::{OnExhausted, OrderPolicy, WhileRetrying};
+use redrive_core::config::policy::{OrderMode, OrderPolicy};
 
 use crate::plan::Plan;
 use crate::random::Random;
@@ -20,9 +20,8 @@ impl Plan {
         let policy = Arc::make_mut(&mut plan.policy);
         policy.order = OrderPolicy {
             key: policy.order.key.clone(),
-            retrying: WhileRetrying::Park(OnExhausted::Continue),
+            mode: OrderMode::Strict,
             held: policy.order.held,
-            is_strict: true,
             ..OrderPolicy::default()
         };
         policy.failure.expires_after = None;

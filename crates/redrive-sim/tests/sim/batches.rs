@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::config::policy::Guard;
+use redrive_core::config::policy::OrderMode;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::worker::batch::{Batch, BatchResult, OutcomeScope};
 use redrive_core::worker::invariant::Invariant;
@@ -140,9 +140,9 @@ impl World {
             .count();
         let reached = [
             !order.keeps_state(),
-            order.parks().is_some(),
-            matches!(order.guard, Guard::Latest(_)),
-            matches!(order.guard, Guard::Contiguous(_)),
+            order.parks(),
+            matches!(order.mode, OrderMode::Latest(_)),
+            order.mode.is_contiguous(),
             records.len() == max_records,
             tasks.len() > 1,
             0 < failed && failed < records.len(),

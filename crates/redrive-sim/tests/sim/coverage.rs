@@ -213,7 +213,6 @@ pub(crate) fn expected() -> Reached {
         "no-version",
         "version-conflict",
         "version-gap",
-        "predecessor-dead",
         "too-large",
         "refused",
         "unknown",

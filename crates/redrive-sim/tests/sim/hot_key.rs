@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
-use redrive_core::config::policy::{
-    HeldBounds, OnExhausted, OrderKey, Policy, UnknownOutcome, WhileRetrying,
-};
+use redrive_core::config::policy::{HeldBounds, OrderKey, OrderMode, Policy, UnknownOutcome};
 use redrive_core::worker::invariant::Invariant;
 
 use super::coverage::Situation;
@@ -104,7 +102,7 @@ fn released_records_above_the_committed_offset_are_verified_after_a_crash() {
         let strike = WorkerFault::Crash(Duration::ZERO);
         let mut plan = interrupted(Fault::Now { slot: 0, strike });
         let policy = Arc::make_mut(&mut plan.policy);
-        policy.order.retrying = WhileRetrying::Park(OnExhausted::Continue);
+        policy.order.mode = OrderMode::Key;
         policy.handler_timeout = Duration::from_secs(2);
         let calls = plan.out_of_order.as_mut().unwrap();
         // Records arrive throughout, so that some are parked while a slow call keeps the offset back.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::{
-    Equal, First, Guard, Latest, OnExhausted, OrderPolicy, Policy, TombstoneVersion,
+    Equal, First, Latest, OrderMode, OrderPolicy, Policy, TombstoneVersion,
 };
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
@@ -19,12 +19,7 @@ use super::lineage::{self, RecordOrigin};
 use super::versions::{order_key, version_of};
 
 /// The reasons of dead letters that follow from the order settings.
-const ORDER_REASONS: [&str; 4] = [
-    "no-version",
-    "version-conflict",
-    "version-gap",
-    "predecessor-dead",
-];
+const ORDER_REASONS: [&str; 3] = ["no-version", "version-conflict", "version-gap"];
 
 /// A failed check of the result, with the name of that check.
 #[derive(Clone, Debug)]
@@ -182,7 +177,7 @@ impl Journal {
     pub(crate) fn check(&self, policy: &Policy) -> Result<(), Finding> {
         // A scheduled record joins its key when it is due.
         let is_scheduled = |root: &RecordOrigin| {
-            let due = policy.due.as_ref().filter(|_| !policy.order.is_strict);
+            let due = policy.due.as_ref().filter(|_| !policy.order.is_strict());
             due.is_some_and(|header| {
                 lineage::text(&self.records[root].headers, header.as_str()).is_some()
             })
@@ -221,17 +216,19 @@ impl Journal {
                 .map(|ending| ending.root)
                 .collect();
             let mut predicted = line.clone();
-            match (&policy.order.guard, disturbed.first()) {
+            match (&policy.order.mode, disturbed.first()) {
                 (_, None) => {}
-                (Guard::Latest(rules), Some(_)) => {
+                (OrderMode::Latest(rules), Some(_)) => {
                     check_fates_around_failures(rules, &line, &endings, &disturbed, applied)?;
                     continue;
                 }
-                (Guard::Contiguous(_), Some(first)) => {
+                (OrderMode::Contiguous(_), Some(first)) => {
                     Exemption::FateBehindGap.count();
                     predicted.retain(|(root, _)| root < first);
                 }
-                (Guard::None, Some(_)) => predicted.retain(|(root, _)| !disturbed.contains(root)),
+                (OrderMode::None | OrderMode::Key | OrderMode::Strict, Some(_)) => {
+                    predicted.retain(|(root, _)| !disturbed.contains(root))
+                }
             }
             let superseded = self.superseded_by_attempt(policy, &line);
             check_fates(&policy.order, &predicted, &endings, &superseded, applied)?;
@@ -245,8 +242,7 @@ impl Journal {
     /// find only that, without the fates of the records before them. That concerns the records up
     /// to a conflict or an expiry, and those from a rejected output on.
     fn superseded_by_attempt(&self, policy: &Policy, line: &Line<'_>) -> BTreeSet<RecordOrigin> {
-        let has_conflicts =
-            matches!(&policy.order.guard, Guard::Latest(rules) if rules.equal == Equal::Conflict);
+        let has_conflicts = matches!(&policy.order.mode, OrderMode::Latest(rules) if rules.equal == Equal::Conflict);
         let conflict = last_superseded_conflict(line).filter(|_| has_conflicts);
         let up_to = conflict.max(self.last_superseded_expiry(policy, line));
         let roots = line.iter().map(|(root, _)| *root);
@@ -402,42 +398,37 @@ fn check_fates(
     mut applied: Option<i64>,
 ) -> Result<(), Finding> {
     let dead = |reason: &str| Fate::Dead(reason.to_owned());
-    let may_follow = order.parks() == Some(OnExhausted::Follow)
-        && endings.iter().any(
-            |ending| matches!(&ending.fate, Fate::Dead(reason) if reason != "predecessor-dead"),
-        );
     for (root, record) in line {
         let Some(Ending { fate, .. }) = endings.iter().find(|ending| ending.root == *root) else {
             return found("fate", format!("{root:?} has none"));
         };
         let version = version_of(record);
-        let permitted = match (&order.guard, version) {
-            (Guard::None, _) if may_follow => {
-                vec![Fate::Handled, Fate::Filtered, dead("predecessor-dead")]
+        let permitted = match (&order.mode, version) {
+            (OrderMode::None | OrderMode::Key | OrderMode::Strict, _) => {
+                vec![Fate::Handled, Fate::Filtered]
             }
-            (Guard::None, _) => vec![Fate::Handled, Fate::Filtered],
-            (Guard::Latest(rules), None)
+            (OrderMode::Latest(rules), None)
                 if record.value.is_none() && rules.tombstone == TombstoneVersion::Next =>
             {
                 Exemption::FateAfterTombstone.count();
                 return Ok(());
             }
             (_, None) => vec![dead("no-version")],
-            (Guard::Latest(_), _)
+            (OrderMode::Latest(_), _)
                 if version > applied
                     && *fate == Fate::Dropped
                     && Exemption::DroppedForLaterAttempt.covers(superseded.contains(root)) =>
             {
                 continue;
             }
-            (Guard::Latest(_), _) if version > applied => vec![Fate::Handled],
-            (Guard::Latest(_), _) if version < applied => vec![Fate::Dropped],
-            (Guard::Latest(rules), _) => match rules.equal {
+            (OrderMode::Latest(_), _) if version > applied => vec![Fate::Handled],
+            (OrderMode::Latest(_), _) if version < applied => vec![Fate::Dropped],
+            (OrderMode::Latest(rules), _) => match rules.equal {
                 Equal::Conflict => vec![Fate::Dropped, dead("version-conflict")],
                 Equal::Apply => vec![Fate::Dropped, Fate::Handled],
                 Equal::Drop => vec![Fate::Dropped],
             },
-            (Guard::Contiguous(rules), Some(version)) => {
+            (OrderMode::Contiguous(rules), Some(version)) => {
                 let next = match (applied, rules.first) {
                     (Some(applied), _) => applied + 1,
                     (None, First::At(first)) => first.0,

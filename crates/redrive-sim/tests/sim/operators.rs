@@ -51,7 +51,7 @@ impl World {
     /// Operators act on some dead letters before their writer has learned that they are committed.
     pub(crate) fn react_to_dead_letters(&mut self, serial: TxnNumber) {
         // During a change the checker knows no cases, and a stopped key stays stopped.
-        if self.plan.policy.order.is_strict && self.plan.change().is_none() {
+        if self.plan.policy.order.is_strict() && self.plan.change().is_none() {
             self.schedule_resolutions(serial);
         }
         if !self.plan.features.operators {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::config::policy::OrderPolicy;
 
 use super::model::Fate;
 use super::plan::Plan;
@@ -67,13 +67,13 @@ fn no_late_retry_lowers_the_version_under_latest() {
 
 #[test]
 fn contiguous_versions_hold_with_the_smallest_bounds() {
-    let mut plans = plans(|order| matches!(order.guard, Guard::Contiguous(_)));
+    let mut plans = plans(|order| order.mode.is_contiguous());
     assert!(!plans.any(|plan| has_late_result(plan, version_of)));
 }
 
 #[test]
 fn parked_records_keep_their_order_with_the_smallest_bounds() {
-    for plan in plans(|order| order.parks().is_some()) {
+    for plan in plans(|order| order.parks()) {
         run(plan);
     }
 }

@@ -9,7 +9,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 use redrive_core::config::policy::{
-    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
+    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderMode, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
 use redrive_core::failure::classify::Classified;
@@ -164,7 +164,7 @@ fn policy(ladder: RetrySchedule) -> Policy {
             .collect(),
         outputs: Outputs::default(),
         identity: IdentityPolicy::default(),
-        order: OrderPolicy::default(),
+        order: OrderMode::None.into(),
         in_place: InPlace {
             executions: 1,
             base: DAY,

@@ -77,7 +77,7 @@ impl World {
         let root = lineage::origin_of(record);
         // The other guards make a dead letter of such a record, as they do of a retry.
         let rejects = !self.plan.is_undisturbed()
-            && (write.target != Target::State || self.plan.policy.order.is_strict);
+            && (write.target != Target::State || self.plan.policy.order.is_strict());
         let bulk = root
             .filter(|_| rejects)
             .map_or(RejectedWrites::Fits, |root| {

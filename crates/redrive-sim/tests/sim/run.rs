@@ -8,7 +8,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use redrive_core::config::policy::Guard;
 use redrive_core::operator::control::Command;
 use redrive_core::worker::invariant::{Breach, Invariant};
 use redrive_sim::swarm::interruption::Interruption;
@@ -341,7 +340,7 @@ pub(crate) fn advance(
     done: impl Fn(&World) -> bool,
 ) -> Result<(), End> {
     // Early versions without room to be held take steps for as long as an earlier one waits.
-    let may_cycle = matches!(world.plan.policy.order.guard, Guard::Contiguous(_));
+    let may_cycle = world.plan.policy.order.mode.is_contiguous();
     let is_short = world.plan.swarm.is_some() && !may_cycle;
     let max_steps = MAX_STEPS * if is_short { 1 } else { 10 };
     let mut progressed_at = world.trace.steps();

@@ -69,7 +69,7 @@ impl Drawn {
 
     /// Whether records can be dropped as stale.
     pub(super) fn drops_records(&self) -> bool {
-        matches!(self.policy().order.guard, policy::Guard::Latest(_))
+        matches!(self.policy().order.mode, policy::OrderMode::Latest(_))
     }
 
     /// Whether a key can have more records behind it than it may hold.
@@ -89,10 +89,12 @@ impl Drawn {
             rules.order = Order::All;
         }
         // A key's versions rise with its offsets, so the header also stands for `version = "offset"`.
-        rules.guard = match policy.order.guard {
-            policy::Guard::None => Guard::None,
-            policy::Guard::Latest(_) => Guard::Latest(VERSION.to_owned()),
-            policy::Guard::Contiguous(_) => Guard::Contiguous(VERSION.to_owned()),
+        rules.guard = match policy.order.mode {
+            policy::OrderMode::None | policy::OrderMode::Key | policy::OrderMode::Strict => {
+                Guard::None
+            }
+            policy::OrderMode::Latest(_) => Guard::Latest(VERSION.to_owned()),
+            policy::OrderMode::Contiguous(_) => Guard::Contiguous(VERSION.to_owned()),
         };
         let has_thresholds = policy
             .limits

@@ -18,7 +18,7 @@ use crate::shape::{OFF, Shape, TableKeys};
 use crate::suggest::nearest;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
+use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::pointer::Pointer;
 
 /// Returns `None` if a 202 is a success. Otherwise also sets the limit.
@@ -82,13 +82,13 @@ pub(crate) fn read(
 }
 
 fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
-    match order.guard {
-        Guard::None => None,
-        Guard::Latest(_) => order.parks().is_none().then_some((
+    match order.mode {
+        OrderMode::None | OrderMode::Key | OrderMode::Strict => None,
+        OrderMode::Latest(_) => (!order.parks()).then_some((
             "a guard without `park`",
             "a newer version could end before the open job of an older one: add `order.while-retrying = \"park\"`",
         )),
-        Guard::Contiguous(_) => Some((
+        OrderMode::Contiguous(_) => Some((
             "`guard = \"contiguous\"`",
             "an open job must park its key: use `guard = \"strict\"`, or `\"latest\"` with `while-retrying = \"park\"`",
         )),

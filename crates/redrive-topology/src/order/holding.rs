@@ -1,11 +1,11 @@
 //! Parses the keys of `[pipeline.NAME.order]` that control which records are held, and for how
 //! long.
 
-use super::{FIRST, GAP_TIMEOUT, HELD_BYTES, HELD_PER_KEY, ON_EXHAUSTED, WHILE_RETRYING};
+use super::{FIRST, GAP_TIMEOUT, Guard, HELD_BYTES, HELD_PER_KEY, ON_EXHAUSTED, WHILE_RETRYING};
 use crate::code::Code;
 use crate::parser::ParseResult;
 use crate::section::{Field, Section};
-use redrive_core::config::policy::{First, Guard, HeldBounds, WhileRetrying};
+use redrive_core::config::policy::{First, HeldBounds, WhileRetrying};
 use redrive_core::state::guard::Version;
 
 /// Parses the first version of a key under the `contiguous` guard.
@@ -21,11 +21,11 @@ pub(super) fn first(field: &Field<'_>) -> ParseResult<First> {
 
 /// Parses how later records of a key are treated while an earlier one is retrying, and the limits
 /// on held records.
-pub(super) fn read(section: &Section<'_>, guard: &Guard) -> (WhileRetrying, HeldBounds) {
-    let on_exhausted = ON_EXHAUSTED.read(section);
+pub(super) fn read(section: &Section<'_>, guard: Guard) -> (WhileRetrying, HeldBounds) {
+    ON_EXHAUSTED.read(section);
     let parks = WHILE_RETRYING.read(section);
     let bounds = read_bounds(section);
-    let is_contiguous = matches!(guard, Guard::Contiguous(_));
+    let is_contiguous = guard == Guard::Contiguous;
     if is_contiguous
         && parks
         && let Some(field) = WHILE_RETRYING.field(section)
@@ -65,7 +65,7 @@ pub(super) fn read(section: &Section<'_>, guard: &Guard) -> (WhileRetrying, Held
         }
     }
     let retrying = if parks && !is_contiguous {
-        WhileRetrying::Park(on_exhausted)
+        WhileRetrying::Park
     } else {
         WhileRetrying::Overtake
     };

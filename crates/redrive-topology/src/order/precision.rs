@@ -3,14 +3,14 @@
 use super::{ORDER, VERSION_PRECISION};
 use crate::code::Code;
 use crate::section::Section;
-use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::config::policy::{OrderMode, OrderPolicy};
 use redrive_core::state::guard::Precision;
 
 /// An inherited setting applies only to the pipelines that can have timestamps as versions.
 pub(crate) fn read(pipeline: &Section<'_>, policy: &OrderPolicy) -> Precision {
     let order = ORDER.open(pipeline);
     let precision = VERSION_PRECISION.read(&order);
-    if matches!(policy.guard, Guard::Latest(_)) && !policy.uses_offsets() {
+    if matches!(policy.mode, OrderMode::Latest(_)) && !policy.uses_offsets() {
         return precision;
     }
     if let Some(field) = VERSION_PRECISION.own_field(&order) {

@@ -7,7 +7,7 @@ use crate::model::{
     Start, Token, Topology, Workers,
 };
 use redrive_core::config::policy::{
-    DuplicateInstances, Equal, Flow, Guard, InPlace, Latest, OrderKey, OrderPolicy, Policy,
+    DuplicateInstances, Equal, Flow, InPlace, Latest, OrderKey, OrderMode, OrderPolicy, Policy,
     RetrySchedule, Source, TombstoneVersion, UnknownOutcome, VersionSource,
 };
 use redrive_core::record::HeaderName;
@@ -94,7 +94,7 @@ fn omitted_keys_have_the_documented_defaults() {
     assert_eq!(http(&pipeline).concurrency, 64);
     assert_eq!(
         (&policy.order, policy.order.stale_output()),
-        (&OrderPolicy::default(), None)
+        (&OrderMode::None.into(), None)
     );
     assert!(http(&pipeline).token.is_none() && http(&pipeline).headers.is_empty());
 }
@@ -407,12 +407,13 @@ fn a_guard_with_only_a_version_source_has_the_documented_defaults() {
         version: VersionSource::Fields(vec![header("rev")]),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
+        retrying: Default::default(),
         stale_output: None,
     };
     assert_eq!(
         pipeline.policy.order,
         OrderPolicy {
-            guard: Guard::Latest(latest),
+            mode: OrderMode::Latest(latest),
             ..OrderPolicy::default()
         }
     );
@@ -430,14 +431,15 @@ fn all_guard_settings_are_read() {
         version: VersionSource::Fields(vec![header("rev"), header("updated-at")]),
         equal: Equal::Drop,
         tombstone: TombstoneVersion::Next,
+        retrying: Default::default(),
         stale_output: stale.clone(),
     };
-    let guard = Guard::Latest(latest);
+    let mode = OrderMode::Latest(latest);
     assert_eq!(
         pipeline.policy.order,
         OrderPolicy {
             key: OrderKey::Partition,
-            guard,
+            mode,
             ..OrderPolicy::default()
         }
     );
@@ -445,11 +447,11 @@ fn all_guard_settings_are_read() {
     let equal = guarded("version = { header = \"rev\" }, equal = \"apply\"")
         .policy
         .order
-        .guard;
+        .mode;
     assert!(
         matches!(
             equal,
-            Guard::Latest(Latest {
+            OrderMode::Latest(Latest {
                 equal: Equal::Apply,
                 ..
             })
@@ -465,18 +467,18 @@ fn a_pipeline_may_turn_off_the_guard_of_defaults() {
         "[defaults.order]\nguard = \"latest\"\nversion = {{ header = \"rev\" }}\ntombstone-without-version = \"next\"\n\
          stale-output = \"stale\"\n[pipeline.a]\nsource = \"a\"\n{rest}[pipeline.b]\nsource = \"b\"\norder.guard = \"none\"\n{rest}"
     ));
-    let [a, b] = [0, 1].map(|index| topology.pipelines[index].policy.order.guard.clone());
+    let [a, b] = [0, 1].map(|index| topology.pipelines[index].policy.order.mode.clone());
     assert!(
         matches!(
             a,
-            Guard::Latest(Latest {
+            OrderMode::Latest(Latest {
                 tombstone: TombstoneVersion::Next,
                 ..
             })
         ),
         "{a:?}"
     );
-    assert_eq!(b, Guard::None);
+    assert_eq!(b, OrderMode::None);
     let stale = topology
         .pipelines
         .iter()

@@ -20,8 +20,8 @@ fn order(defaults: &str, keys: &str) -> Result<OrderPolicy, Vec<Code>> {
 #[test]
 fn the_defaults_of_another_guard_do_not_change_a_strict_pipeline() {
     let strict = order("", "order.guard = 'strict'").unwrap();
-    assert!(strict.is_strict && strict.parks().is_some() && !strict.is_guarded());
-    let latest = "order = { guard = 'latest', version = 'offset', while-retrying = 'park', on-exhausted = 'follow', \
+    assert!(strict.is_strict() && strict.parks() && !strict.is_guarded());
+    let latest = "order = { guard = 'latest', version = 'offset', while-retrying = 'park', on-exhausted = 'continue', \
                   forget-after = '90d' }";
     assert_eq!(order(latest, "order.guard = 'strict'"), Ok(strict));
 }
@@ -35,7 +35,7 @@ fn a_strict_default_is_refused_with_a_key_that_contradicts_it() {
         assert_eq!(order("order.guard = 'strict'", keys), Err(vec![code]));
     }
     let keys = "order = { key = 'partition', while-retrying = 'park' }";
-    assert!(order("order.guard = 'strict'", keys).unwrap().is_strict);
+    assert!(order("order.guard = 'strict'", keys).unwrap().is_strict());
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use redrive_core::config::policy::First;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::config::policy::{First, OnExhausted, WhileRetrying};
 use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::headers::Payload;
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -167,10 +167,7 @@ fn an_unreadable_entry_is_shown_until_it_is_replaced() {
 #[test]
 fn a_long_list_of_held_records_is_truncated_with_a_count() {
     let log = (0..25).fold(Log::default(), |log, place| log.held(0, "k", place, 1));
-    let parks = OrderPolicy {
-        retrying: WhileRetrying::Park(OnExhausted::Continue),
-        ..OrderPolicy::default()
-    };
+    let parks = OrderPolicy::default();
     let printed = text(&shown(&parks, &["k"], &log));
     assert!(
         printed.ends_with("  held     5 more, which --output json lists\n"),
@@ -221,9 +218,6 @@ fn a_stopped_key_shows_its_case_and_the_fates_of_its_records() {
          a dead letter `decode-failed`\n\
          \x20 next: redrive dlq show 'orders/3/9#2' --pipeline payments\n"
     );
-    let parks = OrderPolicy {
-        is_strict: false,
-        ..strict()
-    };
+    let parks = OrderPolicy::default();
     assert!(text(&shown(&parks, &["a"], &log)).contains("held under a different `order`"));
 }

@@ -24,7 +24,7 @@ pub fn policy(tiers: &[u64]) -> Policy {
             named: Vec::new(),
         },
         identity: IdentityPolicy::default(),
-        order: OrderPolicy::default(),
+        order: OrderMode::None.into(),
         in_place: InPlace {
             executions: 3,
             base: Duration::from_millis(100),

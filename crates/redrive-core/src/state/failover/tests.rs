@@ -1,7 +1,7 @@
 use super::Proof::{Failed, Filtered, Finished, Missing};
 use super::*;
 use crate::config::policy::{
-    Contiguous, Equal, Latest, OnExhausted, Source, TombstoneVersion, VersionSource, WhileRetrying,
+    Contiguous, Equal, Latest, OrderMode, Source, TombstoneVersion, VersionSource, WhileRetrying,
 };
 use crate::record::HeaderName;
 use crate::record::position::{Partition, TopicName};
@@ -11,12 +11,17 @@ const WRITTEN: Timestamp = Timestamp::from_millis(1_000_000);
 const LONG_AGO: Timestamp = Timestamp::from_millis(0);
 
 fn latest() -> OrderPolicy {
+    latest_with(WhileRetrying::Overtake)
+}
+
+fn latest_with(retrying: WhileRetrying) -> OrderPolicy {
     let version = vec![Source::Header(HeaderName::from_static("rev"))];
     OrderPolicy {
-        guard: Guard::Latest(Latest {
+        mode: OrderMode::Latest(Latest {
             version: VersionSource::Fields(version),
             equal: Equal::default(),
             tombstone: TombstoneVersion::Next,
+            retrying,
             stale_output: None,
         }),
         ..OrderPolicy::default()
@@ -25,7 +30,7 @@ fn latest() -> OrderPolicy {
 
 fn contiguous() -> OrderPolicy {
     OrderPolicy {
-        guard: Guard::Contiguous(Contiguous {
+        mode: OrderMode::Contiguous(Contiguous {
             version: latest().versions().to_vec(),
             gap_timeout: Duration::MAX,
             first: First::At(Version(1)),
@@ -106,7 +111,7 @@ fn a_record_without_a_result_is_repeated_with_the_later_successes_of_its_key() {
         ("a", 0, Finished),
         ("c", 0, Filtered),
     ];
-    let plan = plan(&OrderPolicy::default(), &records, None);
+    let plan = plan(&OrderMode::None.into(), &records, None);
     assert_eq!((repeats(&plan), plan.resume), (vec![1, 4], Some(Offset(1))));
     assert_eq!(
         plan.finished.ranges(),
@@ -121,7 +126,7 @@ fn ten_times_the_history_causes_no_more_repeats() {
         records.extend(vec![("a", 0, Finished); history]);
         records.extend([("a", 0, Missing); 3]);
         assert_eq!(
-            plan(&OrderPolicy::default(), &records, None).repeats.len(),
+            plan(&OrderMode::None.into(), &records, None).repeats.len(),
             4
         );
     }
@@ -166,10 +171,7 @@ fn a_record_from_a_fast_clock_is_no_duplicate_of_its_own_version() {
 
 #[test]
 fn only_a_finished_record_under_latest_shows_that_a_retry_was_overtaken() {
-    let parking = OrderPolicy {
-        retrying: WhileRetrying::Park(OnExhausted::Continue),
-        ..latest()
-    };
+    let parking = latest_with(WhileRetrying::Park);
     let of = |order, proof| repeats(&plan(&order, &[("a", 1, Missing), ("a", 2, proof)], None));
     assert_eq!(of(latest(), Finished), [0; 0]);
     assert_eq!(of(latest(), Missing), [0, 1]);
@@ -194,7 +196,7 @@ fn a_filtered_version_behind_a_gap_is_read_again() {
 #[test]
 fn records_beyond_the_longest_list_of_finished_offsets_are_repeated() {
     let records = [("a", 0, Missing), ("b", 0, Finished)].repeat(MOST_RANGES + 2);
-    let plan = plan(&OrderPolicy::default(), &records, None);
+    let plan = plan(&OrderMode::None.into(), &records, None);
     assert_eq!(plan.finished.ranges().len(), MOST_RANGES);
     assert_eq!(plan.repeats.len(), MOST_RANGES + 4);
 }

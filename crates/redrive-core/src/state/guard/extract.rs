@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::config::policy::{Guard, OrderKey, Policy, Source, TombstoneVersion};
+use crate::config::policy::{OrderKey, OrderMode, Policy, Source, TombstoneVersion};
 use crate::ingest;
 use crate::record::Header;
 use crate::record::class::Reason;
@@ -42,14 +42,14 @@ pub fn read_order(
     if order.key_of(envelope).is_none() {
         return Err((Reason::NoKey, no_key(&order.key, envelope, decoded)));
     }
-    let (sources, tombstone_is_next) = match &order.guard {
-        Guard::None => return Ok(()),
-        Guard::Latest(_) if order.uses_offsets() => return Ok(()),
-        Guard::Latest(rules) => (
+    let (sources, tombstone_is_next) = match &order.mode {
+        OrderMode::None | OrderMode::Key | OrderMode::Strict => return Ok(()),
+        OrderMode::Latest(_) if order.uses_offsets() => return Ok(()),
+        OrderMode::Latest(rules) => (
             rules.version.fields(),
             rules.tombstone == TombstoneVersion::Next,
         ),
-        Guard::Contiguous(rules) => (rules.version.as_slice(), false),
+        OrderMode::Contiguous(rules) => (rules.version.as_slice(), false),
     };
     // A retry keeps the version that it was given before.
     let precision = policy.version_precision;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::policy::{Contiguous, First, Latest};
+use crate::config::policy::{Contiguous, First, Latest, OrderMode};
 use crate::record::HeaderName;
 use crate::state::guard::Version;
 use crate::state::{Blocker, Stop, TaskClock, clock_key, stop_key};
@@ -76,7 +76,7 @@ fn moved(key: OrderKey, entries: &[Put]) -> Option<Vec<Put>> {
     moved_under(
         &OrderPolicy {
             key,
-            ..OrderPolicy::default()
+            ..OrderMode::None.into()
         },
         entries,
     )
@@ -210,7 +210,7 @@ fn versions_that_two_tasks_hold_are_merged_unless_one_would_be_lost() {
         stale_output: None,
     };
     let order = OrderPolicy {
-        guard: Guard::Contiguous(rules),
+        mode: OrderMode::Contiguous(rules),
         ..OrderPolicy::default()
     };
     let merged = moved_under(&order, &[held(0, 3, 9), held(2, 4, 9)]);
@@ -330,10 +330,11 @@ fn attempted_versions_are_merged_and_move_without_an_applied_version() {
 #[test]
 fn with_offsets_a_merge_keeps_every_pending_version() {
     let order = OrderPolicy {
-        guard: Guard::Latest(Latest {
+        mode: OrderMode::Latest(Latest {
             version: crate::config::policy::VersionSource::Offset,
             equal: Default::default(),
             tombstone: Default::default(),
+            retrying: Default::default(),
             stale_output: None,
         }),
         ..OrderPolicy::default()

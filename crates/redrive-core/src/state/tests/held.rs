@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::super::*;
-use crate::config::policy::{OnExhausted, OrderPolicy, WhileRetrying};
+use crate::config::policy::OrderPolicy;
 use crate::record::position::{Offset, Origin, Partition, TopicName};
 use crate::state::guard::{KeyHasher, Version};
 
@@ -199,10 +199,7 @@ fn a_malformed_entry_is_reported_with_its_key() {
 
 #[test]
 fn an_unreadable_entry_is_reported_until_it_is_replaced() {
-    let order = OrderPolicy {
-        retrying: WhileRetrying::Park(OnExhausted::Continue),
-        ..OrderPolicy::default()
-    };
+    let order = OrderPolicy::default();
     let mut keys = Keys::for_order(KeyHasher::new(1), &order);
     let newer = Bytes::from_static(b"\x02");
     for (key, good) in [(BLOCKERS_KEY, WAITING), (CLOCK_KEY, CLOCK)] {

@@ -128,14 +128,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::config::policy::{OnExhausted, WhileRetrying, fixture};
+    use crate::config::policy::{OrderMode, fixture};
     use crate::config::sources::{Sources, TopicList};
     use crate::record::position::TopicName;
     use crate::worker::copier::{Beginning, PartitionFacts, StoredOffset};
 
     fn policy(placement: Placement) -> Policy {
         let mut policy = fixture::policy(&[5]);
-        policy.order.retrying = WhileRetrying::Park(OnExhausted::Continue);
+        policy.order.mode = OrderMode::Key;
         policy.sources = Some(Arc::new(Sources {
             placement,
             ..Sources::new(TopicList::default(), "sources")
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(limits(&policy, 3, None, true), WAITS);
         assert_eq!(limits(&policy, 3, None, false), Ok(vec![10, 10, 0]));
         assert_eq!(limits(&policy, 4, None, true), Ok(vec![10, 10, 0, 0]));
-        policy.order.retrying = WhileRetrying::Overtake;
+        policy.order.mode = OrderMode::None;
         assert_eq!(limits(&policy, 3, None, true), Ok(vec![10, 10, 0]));
     }
 

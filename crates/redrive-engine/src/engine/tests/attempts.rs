@@ -5,7 +5,7 @@ use super::guard_fixture::{
 };
 use super::replay::copy_of;
 use super::*;
-use redrive_core::config::policy::{OnExhausted, UnknownOutcome};
+use redrive_core::config::policy::UnknownOutcome;
 use redrive_core::state::GuardKey;
 use redrive_core::worker::event::Dropped;
 
@@ -150,7 +150,7 @@ fn a_replay_that_the_last_owner_did_not_expect_waits_for_the_repeated_source_rec
 
 #[test]
 fn with_park_a_call_waits_until_the_dead_letter_before_it_is_committed() {
-    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    let mut fixture = GuardFixture::new(parking());
     fixture
         .worker
         .fetch(Lane::Source, vec![record(0, "k"), record(1, "k")]);

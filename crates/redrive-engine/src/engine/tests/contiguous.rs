@@ -4,7 +4,7 @@ use super::guard_fixture::{
     GuardFixture, Owners, cases, contiguous, echo, parking, play, versioned, word,
 };
 use super::*;
-use redrive_core::config::policy::{First, Guard, OnExhausted};
+use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::record::position::TopicName;
 use redrive_core::state::guard::Version;
 use redrive_core::worker::event::Dropped;
@@ -196,7 +196,7 @@ fn the_first_version_starts_the_sequence_even_if_its_output_is_refused() {
 #[test]
 fn a_sequence_can_be_required_to_start_at_a_given_version() {
     let mut policy = contiguous(GAP);
-    if let Guard::Contiguous(rules) = &mut policy.order.guard {
+    if let OrderMode::Contiguous(rules) = &mut policy.order.mode {
         rules.first = First::At(Version(1));
     }
     let mut fixture = GuardFixture::new(policy);
@@ -348,7 +348,7 @@ fn a_gap_does_not_expire_if_the_missing_version_fails_at_the_last_moment() {
 #[test]
 fn a_handled_record_is_not_handled_again_because_a_copy_is_refused() {
     let mut policy = contiguous(GAP);
-    if let Guard::Contiguous(rules) = &mut policy.order.guard {
+    if let OrderMode::Contiguous(rules) = &mut policy.order.mode {
         rules.stale_output = Some(TopicName::new("orders.stale"));
     }
     let mut fixture = GuardFixture::new(policy.clone());
@@ -497,7 +497,7 @@ fn deferred_versions_are_incompatible_with_parking() {
     let mut fixture = from_ten();
     arrive(&mut fixture, [12]);
     assert_eq!(fixture.keys().misfits(), 0);
-    fixture.policy = parking(OnExhausted::Continue);
+    fixture.policy = parking();
     assert_eq!(fixture.keys().misfits(), 1);
 }
 

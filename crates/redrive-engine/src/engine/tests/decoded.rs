@@ -3,7 +3,7 @@
 
 use super::*;
 use redrive_core::config::policy::{
-    Equal, Guard, Latest, OrderKey, Source, TombstoneVersion, VersionSource,
+    Equal, Latest, OrderKey, OrderMode, Source, TombstoneVersion, VersionSource,
 };
 use redrive_core::record::HeaderName;
 use redrive_core::record::decoded::{Decoded, Found, Undecodable};
@@ -51,10 +51,11 @@ fn guarded(version: Vec<Source>) -> Policy {
     let mut policy = once(policy(&[5]));
     let equal = Equal::Conflict;
     let tombstone = TombstoneVersion::DeadLetter;
-    policy.order.guard = Guard::Latest(Latest {
+    policy.order.mode = OrderMode::Latest(Latest {
         version: VersionSource::Fields(version),
         equal,
         tombstone,
+        retrying: Default::default(),
         stale_output: None,
     });
     policy

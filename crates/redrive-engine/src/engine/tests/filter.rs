@@ -3,7 +3,6 @@
 use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, parking, versioned};
 use super::*;
 use redrive_core::config::limits::Rate;
-use redrive_core::config::policy::OnExhausted;
 use redrive_core::record::decoded::Undecodable;
 use redrive_core::worker::fate::Fate;
 
@@ -73,7 +72,7 @@ fn a_filtered_record_may_have_a_header_name_that_is_not_utf_8() {
 
 #[test]
 fn with_park_a_filtered_record_does_not_delay_an_earlier_record_of_its_key() {
-    let mut worker = GuardFixture::new(parking(OnExhausted::Continue)).worker;
+    let mut worker = GuardFixture::new(parking()).worker;
     worker.exclude([2]);
     worker.fetch(
         Lane::Source,

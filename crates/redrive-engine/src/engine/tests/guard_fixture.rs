@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use redrive_core::config::policy::{
-    Contiguous, Equal, First, Guard, Latest, OnExhausted, Source, TombstoneVersion, VersionSource,
+    Contiguous, Equal, First, Latest, OrderMode, Source, TombstoneVersion, VersionSource,
     WhileRetrying,
 };
 use redrive_core::record::HeaderName;
@@ -59,19 +59,28 @@ pub(super) fn latest() -> Latest {
         version: VersionSource::Fields(header_rev()),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
+        retrying: WhileRetrying::Overtake,
         stale_output: None,
+    }
+}
+
+/// Like [`latest`], and records wait behind a retry.
+pub(super) fn latest_parked() -> Latest {
+    Latest {
+        retrying: WhileRetrying::Park,
+        ..latest()
     }
 }
 
 pub(super) fn guarded(rules: Latest) -> Policy {
     let mut policy = once(policy(&[5]));
-    policy.order.guard = Guard::Latest(rules);
+    policy.order.mode = OrderMode::Latest(rules);
     policy
 }
 
 pub(super) fn contiguous(gap_seconds: u64) -> Policy {
     let mut policy = once(policy(&[5]));
-    policy.order.guard = Guard::Contiguous(Contiguous {
+    policy.order.mode = OrderMode::Contiguous(Contiguous {
         version: header_rev(),
         gap_timeout: Duration::from_secs(gap_seconds),
         first: First::Any,
@@ -81,9 +90,9 @@ pub(super) fn contiguous(gap_seconds: u64) -> Policy {
 }
 
 /// Records of a key are held while one of them is retried.
-pub(super) fn parking(on_exhausted: OnExhausted) -> Policy {
+pub(super) fn parking() -> Policy {
     let mut policy = once(policy(&[5]));
-    policy.order.retrying = WhileRetrying::Park(on_exhausted);
+    policy.order.mode = OrderMode::Key;
     policy
 }
 

@@ -2,14 +2,14 @@
 
 use super::cases::{change, close, refusal};
 use super::deployment::{Call, Deployment, TIER, failure, status};
-use super::guard_fixture::{GuardFixture, latest, parking, versioned};
+use super::guard_fixture::{GuardFixture, latest_parked, parking, versioned};
 use super::replay::{copy_of, send};
 use super::sources::copy;
 use super::*;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::limits::{BreakerPolicy, BreakerRule, Fraction};
 use redrive_core::config::options::BreakerCounts;
-use redrive_core::config::policy::{Guard, Latest, OnExhausted, UnknownOutcome, VersionSource};
+use redrive_core::config::policy::{Latest, OrderMode, UnknownOutcome, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
 use redrive_core::operator::control::Command;
@@ -349,7 +349,7 @@ fn the_slot_of_a_record_that_queues_behind_its_key_expires_too() {
 
 #[test]
 fn an_open_job_parks_its_key() {
-    let mut fixture = GuardFixture::new(with_jobs(9, parking(OnExhausted::Continue)));
+    let mut fixture = GuardFixture::new(with_jobs(9, parking()));
     fixture.fetch(Lane::Source, record(0, "k"));
     fixture.commit_all();
     let is_job = |output: &mut Output| matches!(output, Output::Job { .. });
@@ -545,21 +545,24 @@ fn end_jobs(fixture: &mut GuardFixture, outcome: &Outcome) -> Vec<i64> {
 fn under_park_a_replay_and_a_source_record_leave_their_key_to_the_one_with_the_only_slot() {
     let by_offset = Latest {
         version: VersionSource::Offset,
-        ..latest()
+        ..latest_parked()
     };
-    let guards = [Guard::Latest(latest()), Guard::Latest(by_offset)];
-    for guard in [Guard::None].into_iter().chain(guards) {
+    let guards = [
+        OrderMode::Latest(latest_parked()),
+        OrderMode::Latest(by_offset),
+    ];
+    for mode in [OrderMode::Key].into_iter().chain(guards) {
         for is_replay_first in [true, false] {
-            let mut policy = with_jobs(1, parking(OnExhausted::Continue));
-            policy.order.guard = guard.clone();
+            let mut policy = with_jobs(1, parking());
+            policy.order.mode = mode.clone();
             let mut fixture = GuardFixture::new(policy);
             fixture.arrives(0, Some("first"));
             assert_eq!(end_jobs(&mut fixture, &status(422)), [0]);
             let replay = (Lane::Replay, copy_of(&fixture.letters[0], "r", &[]));
             let source = (Lane::Source, versioned(1, 1, Some("second")));
-            let (holder, other, expected): (_, _, &[i64]) = match guard {
+            let (holder, other, expected): (_, _, &[i64]) = match mode {
                 _ if is_replay_first => (replay, source, &[0, 1]),
-                Guard::None => (source, replay, &[1, 0]),
+                OrderMode::Key => (source, replay, &[1, 0]),
                 // The replay is stale.
                 _ => (source, replay, &[1]),
             };
@@ -570,7 +573,7 @@ fn under_park_a_replay_and_a_source_record_leave_their_key_to_the_one_with_the_o
             fixture.fetch(other.0, other.1);
             assert!(posted(&mut fixture).is_empty());
             fixture.fetch(holder.0, holder.1);
-            assert_eq!(end_jobs(&mut fixture, &done()), expected, "{guard:?}");
+            assert_eq!(end_jobs(&mut fixture, &done()), expected, "{mode:?}");
         }
     }
 }
@@ -612,8 +615,8 @@ fn a_retry_leaves_its_key_to_a_deferred_record_that_has_the_only_slot() {
 /// There is no room to park the source record, so it is deferred behind the open job.
 #[test]
 fn a_record_that_has_left_its_key_does_not_make_the_job_before_it_stale() {
-    let mut policy = with_jobs(1, parking(OnExhausted::Continue));
-    policy.order.guard = Guard::Latest(latest());
+    let mut policy = with_jobs(1, parking());
+    policy.order.mode = OrderMode::Latest(latest_parked());
     policy.tenants = Some(Arc::default());
     policy.order.held.per_key = 1;
     let mut fixture = GuardFixture::new(policy);

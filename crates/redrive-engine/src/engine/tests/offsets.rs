@@ -4,7 +4,7 @@ use super::attempts::NONE;
 use super::guard_fixture::{GuardFixture, PARTIAL, as_decoded, guarded, latest, word};
 use super::replay::copy_of;
 use super::*;
-use redrive_core::config::policy::{Latest, OnExhausted, OrderKey, VersionSource, WhileRetrying};
+use redrive_core::config::policy::{Latest, OrderKey, VersionSource, WhileRetrying};
 use redrive_core::record::HeaderName;
 use redrive_core::record::decoded::{Decoded, Found};
 
@@ -20,13 +20,15 @@ struct Scene {
 
 impl Scene {
     fn new(parks: bool) -> Self {
-        let mut policy = guarded(Latest {
+        let policy = guarded(Latest {
             version: VersionSource::Offset,
+            retrying: if parks {
+                WhileRetrying::Park
+            } else {
+                WhileRetrying::Overtake
+            },
             ..latest()
         });
-        if parks {
-            policy.order.retrying = WhileRetrying::Park(OnExhausted::Continue);
-        }
         let mut task = GuardFixture::new(policy);
         task.policy.partial_rows = true;
         task.reassign();

@@ -4,7 +4,6 @@ use super::contiguous as contiguous_tests;
 use super::guard_fixture::{GuardFixture, echo, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::*;
-use redrive_core::config::policy::OnExhausted;
 use redrive_core::worker::read::{EndLookup, FoundEnd, RestoredTask};
 
 const TIER: Lane = Lane::Tier(TierIndex(0));
@@ -44,7 +43,7 @@ pub(super) fn copy_is_deleted(fixture: &mut GuardFixture) {
 
 #[test]
 fn records_parked_behind_a_deleted_retry_continue_once_the_tiers_are_read() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     run_orphan_check(&mut fixture);
     fixture.run(echo_offset);
     assert_eq!(fixture.effects(), [0; 0]);
@@ -62,7 +61,7 @@ fn records_parked_behind_a_deleted_retry_continue_once_the_tiers_are_read() {
 
 #[test]
 fn the_entry_of_an_unblocked_key_is_corrected_despite_an_abort() {
-    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    let mut fixture = GuardFixture::new(parking());
     arrive(&mut fixture, 1, |_| fails(Class::Transient));
     run_orphan_check(&mut fixture);
     copy_is_deleted(&mut fixture);
@@ -74,7 +73,7 @@ fn the_entry_of_an_unblocked_key_is_corrected_despite_an_abort() {
 
 #[test]
 fn a_retry_written_after_the_end_offset_during_a_check_still_blocks_its_key() {
-    let mut policy = parking(OnExhausted::Continue);
+    let mut policy = parking();
     policy.schedule.last_tier_repeats = 2;
     let mut fixture = GuardFixture::new(policy);
     arrive(&mut fixture, 2, |_| fails(Class::Transient));
@@ -99,7 +98,7 @@ fn a_gap_expires_if_the_set_aside_version_was_deleted() {
 #[test]
 fn a_worker_that_does_not_read_every_tier_runs_no_orphan_check() {
     for has_unread_tier in [false, true] {
-        let fixture = parked(OnExhausted::Continue);
+        let fixture = parked();
         let mut found = fixture.restored();
         found.keys.as_mut().unwrap().has_unread_tier = has_unread_tier;
         let mut worker = Worker::new(fixture.policy);
@@ -134,7 +133,7 @@ fn a_version_set_aside_again_as_the_check_ends_keeps_its_gap_open() {
 
 #[test]
 fn a_recreated_topic_ends_a_running_check() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     run_orphan_check(&mut fixture);
     fixture.worker.handle(Input::TopicRecreated);
     copy_is_deleted(&mut fixture);

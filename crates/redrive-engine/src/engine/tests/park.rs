@@ -1,10 +1,12 @@
-//! `while-retrying = "park"`: no record overtakes a retry of its key.
+//! `order = "key"`: no record overtakes a retry of its key.
 
 use super::guard_fixture::{
-    GuardFixture, contiguous, copy_in, guarded, latest, parking, versioned,
+    GuardFixture, contiguous, copy_in, guarded, latest, latest_parked, parking, versioned,
 };
 use super::*;
-use redrive_core::config::policy::{OnExhausted, OrderKey, WhileRetrying};
+use redrive_core::config::policy::{OrderKey, OrderMode};
+use redrive_core::record::position::Origin;
+use redrive_core::state::{Blockers, DeadPredecessor, blockers_key};
 use redrive_core::worker::read::RestoredTask;
 
 /// A handler that outputs the source offset of its record.
@@ -26,8 +28,8 @@ pub(super) fn arrive(
 }
 
 /// The record at offset 0 waits in the tier, and three more are held.
-pub(super) fn parked(on_exhausted: OnExhausted) -> GuardFixture {
-    let mut fixture = GuardFixture::new(parking(on_exhausted));
+pub(super) fn parked() -> GuardFixture {
+    let mut fixture = GuardFixture::new(parking());
     arrive(&mut fixture, 4, |_| fails(Class::Transient));
     assert_eq!((fixture.held(), fixture.copies.len()), (vec![0, 1, 2], 1));
     fixture
@@ -35,7 +37,7 @@ pub(super) fn parked(on_exhausted: OnExhausted) -> GuardFixture {
 
 #[test]
 fn parked_records_are_released_in_arrival_order_once_the_first_has_succeeded() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     fixture.reassign();
     arrive(&mut fixture, 1, echo_offset);
     assert_eq!(fixture.held(), [0, 1, 2, 3]);
@@ -52,7 +54,7 @@ fn parked_records_are_released_in_arrival_order_once_the_first_has_succeeded() {
 /// 2. Its retry is already in the tier, and succeeds.
 #[test]
 fn a_retry_that_succeeds_before_its_write_is_confirmed_blocks_nothing() {
-    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    let mut fixture = GuardFixture::new(parking());
     fixture.fetch(Lane::Source, record(0, "k"));
     fixture.worker.answer(fails(Class::Transient));
     let copy = copy_in(&fixture.worker.transactions[0], 0);
@@ -69,7 +71,7 @@ fn a_retry_that_succeeds_before_its_write_is_confirmed_blocks_nothing() {
 
 #[test]
 fn other_keys_continue() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     fixture.fetch(Lane::Source, record(4, "other"));
     fixture.run(echo_offset);
     assert_eq!(fixture.effects(), [4]);
@@ -77,7 +79,7 @@ fn other_keys_continue() {
 
 #[test]
 fn a_released_record_that_fails_keeps_the_others_parked() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     fixture.retry_arrives(0);
     let second_fails = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
         1 if delivery.attempt == 1 => fails(Class::Transient),
@@ -93,7 +95,7 @@ fn a_released_record_that_fails_keeps_the_others_parked() {
 
 #[test]
 fn parked_records_continue_after_a_dead_letter() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     fixture.retry_arrives(0);
     let first_dies = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
         0 => fails(Class::Permanent),
@@ -104,35 +106,52 @@ fn parked_records_continue_after_a_dead_letter() {
     assert_eq!(fixture.dead(), [("broken".to_owned(), 0)]);
 }
 
-#[test]
-fn parked_records_can_follow_a_dead_letter_and_later_arrivals_do_not() {
-    for dies_before_they_do in [false, true] {
-        let mut fixture = parked(OnExhausted::Follow);
-        fixture.retry_arrives(0);
-        fixture.worker.answer(fails(Class::Permanent));
-        if dies_before_they_do {
-            fixture.commit();
-            fixture.reassign();
-        }
-        arrive(&mut fixture, 2, echo_offset);
-        fixture.run(echo_offset);
-        let reason = |origin: i64| ("predecessor-dead".to_owned(), origin);
-        let dead = fixture.dead();
-        assert_eq!(
-            (&dead[0].0[..], &dead[1..]),
-            ("broken", &[reason(1), reason(2), reason(3)][..])
-        );
-        let detail = header(&fixture.letters[1].headers, "redrive-detail").unwrap();
-        let words =
-            "the record of its key that it was held behind is the dead letter `orders/0/0#1`";
-        assert_eq!(detail, words);
-        assert_eq!((fixture.effects(), fixture.held()), (vec![4, 5], vec![]));
+/// The blockers that 0.5.0 stored for the key under `on-exhausted = "follow"`, after the record at
+/// offset 0 became a dead letter with three more held behind it.
+fn follow_marker(fixture: &GuardFixture) -> Write {
+    let key = Some(blockers_key(b"k"));
+    let stored = fixture.state.iter().rfind(|write| write.key == key);
+    let blockers = Blockers {
+        dead: Some(DeadPredecessor {
+            origin: Origin {
+                topic: fixture.policy.source.clone(),
+                partition: P,
+                offset: Offset(0),
+            },
+            version: None,
+            followed_to: Some(2),
+        }),
+        ..Blockers::default()
+    };
+    Write {
+        value: Some(blockers.to_bytes()),
+        ..stored.unwrap().clone()
     }
 }
 
 #[test]
-fn a_record_that_fails_permanently_on_its_first_attempt_has_no_followers() {
-    let mut fixture = GuardFixture::new(parking(OnExhausted::Follow));
+fn records_that_were_to_follow_a_dead_letter_are_handled_and_their_marker_is_deleted() {
+    let mut fixture = parked();
+    fixture.state.push(follow_marker(&fixture));
+    fixture.reassign();
+    fixture.run(echo_offset);
+    assert_eq!((fixture.effects(), fixture.dead()), (vec![1, 2, 3], vec![]));
+    assert!(fixture.keys().blockers.is_empty());
+}
+
+#[test]
+fn a_follow_marker_without_held_records_is_deleted_although_its_key_never_returns() {
+    let mut fixture = parked();
+    fixture.state = vec![follow_marker(&fixture)];
+    assert_eq!(fixture.keys().blockers.len(), 1);
+    fixture.reassign();
+    fixture.run(echo_offset);
+    assert!(fixture.keys().blockers.is_empty());
+}
+
+#[test]
+fn a_key_continues_after_a_record_that_fails_permanently_on_its_first_attempt() {
+    let mut fixture = GuardFixture::new(parking());
     fixture.worker.fetch(
         Lane::Source,
         (0..3).map(|offset| record(offset, "k")).collect(),
@@ -146,7 +165,7 @@ fn a_record_that_fails_permanently_on_its_first_attempt_has_no_followers() {
 
 #[test]
 fn records_behind_a_call_in_flight_stay_in_the_window() {
-    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    let mut fixture = GuardFixture::new(parking());
     fixture.worker.fetch(
         Lane::Source,
         (0..3).map(|offset| record(offset, "k")).collect(),
@@ -164,7 +183,7 @@ fn records_behind_a_call_in_flight_stay_in_the_window() {
 
 #[test]
 fn an_unwritable_retry_is_dead_lettered_and_releases_the_parked_records() {
-    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    let mut fixture = GuardFixture::new(parking());
     fixture.worker.fetch(
         Lane::Source,
         (0..3).map(|offset| record(offset, "k")).collect(),
@@ -184,7 +203,7 @@ fn an_unwritable_retry_is_dead_lettered_and_releases_the_parked_records() {
 #[test]
 fn records_beyond_a_held_limit_are_deferred_and_other_keys_continue() {
     for (per_key, per_worker) in [(2, 100), (100, 2)] {
-        let mut policy = parking(OnExhausted::Continue);
+        let mut policy = parking();
         policy.order.held.per_key = per_key;
         policy.order.held.per_worker = per_worker;
         let mut fixture = GuardFixture::new(policy);
@@ -199,7 +218,7 @@ fn records_beyond_a_held_limit_are_deferred_and_other_keys_continue() {
 
 #[test]
 fn the_source_pauses_at_a_held_limit_if_no_more_records_can_be_deferred() {
-    let mut policy = parking(OnExhausted::Continue);
+    let mut policy = parking();
     policy.order.held.per_key = 2;
     policy.memory_bytes = Some(1);
     let mut fixture = GuardFixture::new(policy);
@@ -216,7 +235,7 @@ fn the_source_pauses_at_a_held_limit_if_no_more_records_can_be_deferred() {
 
 /// With one key for the partition, no other record could pass, so nothing is deferred.
 fn without_deferral() -> Policy {
-    let mut policy = parking(OnExhausted::Continue);
+    let mut policy = parking();
     policy.order.key = OrderKey::Partition;
     policy
 }
@@ -299,7 +318,7 @@ fn replay(origin: i64) -> Record {
 
 #[test]
 fn a_replayed_record_is_parked_last() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     fixture.worker.wait(10_000);
     fixture.is_due(replay(77));
     fixture.run(echo_offset);
@@ -311,9 +330,7 @@ fn a_replayed_record_is_parked_last() {
 
 #[test]
 fn a_version_is_checked_when_it_is_released() {
-    let mut policy = guarded(latest());
-    policy.order.retrying = WhileRetrying::Park(OnExhausted::Continue);
-    let mut fixture = GuardFixture::new(policy);
+    let mut fixture = GuardFixture::new(guarded(latest_parked()));
     let at = |fixture: &GuardFixture| fixture.offsets[&Lane::Source].0;
     for version in [10, 12, 11, 13] {
         let offset = at(&fixture);
@@ -331,13 +348,11 @@ fn a_version_is_checked_when_it_is_released() {
     assert_eq!((fixture.applied(), fixture.held()), (Some(13), vec![]));
 }
 
-/// 1. A retry succeeds. The next parked record conflicts with its version, and the last follows that one.
+/// 1. A retry succeeds. The next parked record conflicts with its version, and the last is newer.
 /// 2. The retry's output is refused, so there is no conflict.
 #[test]
-fn a_record_does_not_follow_a_dead_letter_that_is_taken_back() {
-    let mut policy = guarded(latest());
-    policy.order.retrying = WhileRetrying::Park(OnExhausted::Follow);
-    let mut fixture = GuardFixture::new(policy);
+fn a_conflict_with_a_version_whose_output_is_refused_is_taken_back() {
+    let mut fixture = GuardFixture::new(guarded(latest_parked()));
     for (offset, version) in (0..).zip([10, 10, 11]) {
         let value = format!("v{offset}");
         fixture.fetch(Lane::Source, versioned(offset, version, Some(&value)));
@@ -355,15 +370,15 @@ fn a_record_does_not_follow_a_dead_letter_that_is_taken_back() {
 
 #[test]
 fn a_record_without_a_key_is_a_dead_letter() {
-    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    let mut fixture = GuardFixture::new(parking());
     fixture.fetch(Lane::Source, record(0, ""));
     fixture.run(echo_offset);
     assert_eq!(fixture.dead(), [("no-key".to_owned(), 0)]);
 }
 
 #[test]
-fn records_parked_earlier_do_not_follow_a_later_dead_letter() {
-    let mut fixture = parked(OnExhausted::Follow);
+fn a_later_dead_letter_leaves_the_parked_records_in_order() {
+    let mut fixture = parked();
     fixture.fetch(
         Lane::Source,
         Record {
@@ -378,34 +393,13 @@ fn records_parked_earlier_do_not_follow_a_later_dead_letter() {
     assert_eq!(fixture.effects(), [0, 1, 2, 3]);
 }
 
-/// 1. A released record that two others are parked behind succeeds, and so do they.
-/// 2. Its output is refused. It is a dead letter, with nothing left to follow it.
-/// 3. Later records are parked at the positions that the three had.
-#[test]
-fn records_parked_after_a_dead_letter_do_not_follow_it() {
-    let mut fixture = parked(OnExhausted::Follow);
-    fixture.retry_arrives(0);
-    fixture.worker.answer(done());
-    fixture.commit();
-    while let Some(delivery) = fixture.worker.deliveries.first() {
-        fixture.worker.answer(echo_offset(delivery));
-    }
-    fixture.refuse_the_output();
-    fixture.run(echo_offset);
-    arrive(&mut fixture, 2, |_| fails(Class::Transient));
-    assert_eq!(
-        (fixture.dead(), fixture.held()),
-        (vec![("too-large".to_owned(), 1)], vec![0])
-    );
-}
-
 #[test]
 fn parked_records_are_incompatible_with_an_order_that_would_not_release_them_in_turn() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     let mut by_partition = fixture.policy.clone();
     let mut with_versions = fixture.policy.clone();
     by_partition.order.key = OrderKey::Partition;
-    with_versions.order.guard = guarded(latest()).order.guard;
+    with_versions.order.mode = OrderMode::Latest(latest_parked());
     for policy in [
         policy(&[5]),
         guarded(latest()),
@@ -416,7 +410,7 @@ fn parked_records_are_incompatible_with_an_order_that_would_not_release_them_in_
         fixture.policy = policy;
         assert_eq!(fixture.keys().misfits(), 3, "{:?}", fixture.policy.order);
     }
-    fixture.policy = parking(OnExhausted::Follow);
+    fixture.policy = parking();
     assert_eq!(fixture.keys().misfits(), 0);
 }
 

@@ -1,8 +1,7 @@
 //! `version-precision = "microseconds"`, also over what was stored in milliseconds.
 
-use super::guard_fixture::{GuardFixture, guarded, latest, versioned, word};
+use super::guard_fixture::{GuardFixture, guarded, latest, latest_parked, versioned, word};
 use super::*;
-use redrive_core::config::policy::{OnExhausted, WhileRetrying};
 use redrive_core::state::guard::Precision;
 
 const NOON: i64 = 1_709_208_000_000_000;
@@ -78,9 +77,7 @@ fn a_retry_stored_in_milliseconds_keeps_its_place() {
 
 #[test]
 fn records_held_in_either_precision_are_applied_in_order() {
-    let mut policy = guarded(latest());
-    policy.order.retrying = WhileRetrying::Park(OnExhausted::Follow);
-    let mut fixture = GuardFixture::new(policy);
+    let mut fixture = GuardFixture::new(guarded(latest_parked()));
     fixture.changed_at(1_500, &fails(Class::Transient));
     fixture.changed_at(3_500, &done());
     fixture.restart_in(Precision::Microseconds);

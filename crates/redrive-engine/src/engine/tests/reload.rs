@@ -3,7 +3,6 @@
 use super::guard_fixture::{GuardFixture, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::*;
-use redrive_core::config::policy::OnExhausted;
 
 /// The size of a record in these tests.
 const WEIGHT: usize = 514;
@@ -11,7 +10,7 @@ const WEIGHT: usize = 514;
 /// The record at offset 0 waits in the tier, and this many of the records behind it fit into
 /// memory.
 fn with_room_for(records: usize) -> GuardFixture {
-    let mut policy = parking(OnExhausted::Continue);
+    let mut policy = parking();
     policy.order.held.bytes = records * WEIGHT;
     let mut fixture = GuardFixture::new(policy);
     arrive(&mut fixture, 1, |_| fails(Class::Transient));
@@ -37,7 +36,7 @@ fn evicted_records_are_reloaded_in_parts_and_block_no_other_key() {
 
 #[test]
 fn a_new_record_does_not_overtake_one_that_is_being_reloaded() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     fixture.reassign();
     fixture.retry_arrives(0);
     fixture
@@ -72,7 +71,7 @@ fn state_offsets_of_an_aborted_transaction_are_discarded() {
 fn a_missing_or_wrong_entry_releases_nothing_and_restarts_the_task() {
     let spoils: [fn(&mut Vec<Write>); 2] = [|state| state.truncate(2), |state| state.swap(2, 3)];
     for spoil in spoils {
-        let mut fixture = parked(OnExhausted::Continue);
+        let mut fixture = parked();
         fixture.reassign();
         spoil(&mut fixture.state);
         fixture.retry_arrives(0);

@@ -19,9 +19,7 @@ fn a_deleted_topic_restarts_tasks_only_if_they_keep_state() {
     assert_eq!(restarts(&mut worker), []);
 
     let mut parking = policy(&[5]);
-    parking.order.retrying = redrive_core::config::policy::WhileRetrying::Park(
-        redrive_core::config::policy::OnExhausted::Continue,
-    );
+    parking.order.mode = redrive_core::config::policy::OrderMode::Key;
     let mut worker = Worker::new(parking);
     worker.handle(Input::Assigned(vec![P]));
     worker.handle(Input::TopicDeleted { lane: TIER });

@@ -3,7 +3,7 @@
 use super::guard_fixture::{GuardFixture, contiguous, guarded, latest, parking, versioned};
 use super::replay::copy_of;
 use super::*;
-use redrive_core::config::policy::{Latest, OnExhausted, OrderKey, VersionSource};
+use redrive_core::config::policy::{Latest, OrderKey, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::ingest;
 use redrive_core::record::decoded::DecodeError;
@@ -84,7 +84,7 @@ fn equal_keys_of_two_topics_have_their_own_versions() {
 #[test]
 fn a_retry_parks_only_its_own_topic_across_owners() {
     for key in [OrderKey::Record, OrderKey::Partition] {
-        let mut policy = parking(OnExhausted::Continue);
+        let mut policy = parking();
         policy.order.key = key;
         let mut task = with_sources(policy);
         send(&mut task, "a/2/70", 1, fails(Class::Transient));
@@ -104,7 +104,7 @@ fn a_retry_parks_only_its_own_topic_across_owners() {
 
 #[test]
 fn a_record_of_a_recreated_topic_is_parked_behind_the_retry_with_its_origin() {
-    let mut task = with_sources(parking(OnExhausted::Continue));
+    let mut task = with_sources(parking());
     send(&mut task, "a/2/70", 1, fails(Class::Transient));
     assert_eq!(send(&mut task, "a/2/70", 2, done()).len(), 0);
     task.retry_arrives(70);
@@ -115,7 +115,7 @@ fn a_record_of_a_recreated_topic_is_parked_behind_the_retry_with_its_origin() {
 
 #[test]
 fn a_record_of_a_recreated_topic_that_ends_at_once_leaves_the_retry_with_its_origin_blocking() {
-    let mut task = with_sources(parking(OnExhausted::Continue));
+    let mut task = with_sources(parking());
     send(&mut task, "a/2/70", 1, fails(Class::Transient));
     task.reassign();
     let record = versioned(1, 2, Some("v"));

@@ -2,7 +2,6 @@
 
 use super::park::{echo_offset, parked};
 use super::*;
-use redrive_core::config::policy::OnExhausted;
 
 /// Lane, offset, and due time from the start of the test.
 fn heads(worker: &Worker) -> Vec<(Lane, i64, i64)> {
@@ -49,7 +48,7 @@ fn the_head_of_a_tier_has_one_due_time_while_it_waits_and_while_it_is_handled() 
 
 #[test]
 fn the_oldest_held_record_is_known_across_owners_until_it_is_released() {
-    let mut fixture = parked(OnExhausted::Continue);
+    let mut fixture = parked();
     let held = |worker: &Worker| {
         worker
             .engine

@@ -7,15 +7,15 @@ use super::park::{arrive, echo_offset};
 use super::replay::copy_of;
 use super::tenants::task;
 use super::*;
-use redrive_core::config::policy::{OnExhausted, Source};
+use redrive_core::config::policy::{OrderMode, Source};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::HeaderName;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::{Keys, Stop};
 
 pub(super) fn strict() -> Policy {
-    let mut policy = parking(OnExhausted::Continue);
-    policy.order.is_strict = true;
+    let mut policy = parking();
+    policy.order.mode = OrderMode::Strict;
     policy
 }
 
@@ -196,7 +196,7 @@ fn a_delayed_record_holds_its_key_and_keeps_its_due_time_while_it_is_held() {
 #[test]
 fn park_cannot_continue_with_a_stopped_key_or_a_held_fate() {
     let restored = |fixture: &GuardFixture| {
-        let order = parking(OnExhausted::Continue).order;
+        let order = parking().order;
         let mut keys = Keys::for_order(KeyHasher::new(1), &order);
         for write in &fixture.state {
             let headers = || write.headers.to_vec();

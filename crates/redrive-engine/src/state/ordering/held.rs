@@ -24,7 +24,7 @@ use blocking::update_blockers;
 use cache::HeldRecordCache;
 use gaps::{Gaps, HeldAt};
 use orphans::OrphanCheck;
-use redrive_core::config::policy::OrderPolicy;
+use redrive_core::config::policy::{OrderMode, OrderPolicy};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -113,15 +113,6 @@ pub(crate) enum HeldStage {
     Held,
     /// It was released into `Lane::Held` at this offset, and its fate is not committed.
     Released(Offset),
-}
-
-/// The position of the next record to release for a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NextRelease {
-    /// It goes to the guard and the handler.
-    Deliver(i64),
-    /// It is a dead letter, because its predecessor is one.
-    FollowDead(i64),
 }
 
 impl KeyState {
@@ -224,12 +215,27 @@ impl HeldRecords {
         self.prune(key);
     }
 
-    pub(super) fn restore_blockers(&mut self, key: KeyHash, name: Bytes, blockers: Blockers) {
+    /// Adds blockers that were read from the state topic. A dead predecessor that this mode would
+    /// never remove is deleted from there, and the records behind it are released.
+    pub(super) fn restore_blockers(
+        &mut self,
+        key: KeyHash,
+        name: Bytes,
+        mut blockers: Blockers,
+        mode: &OrderMode,
+    ) {
+        let obsolete = blockers
+            .dead
+            .take_if(|dead| dead.followed_to.is_some() || !mode.is_contiguous());
+        if obsolete.is_some() {
+            self.outdated.insert(key, name.clone());
+        }
         let state = self.keys.entry(key).or_default();
         state.name = name;
         state.committed = blockers.clone();
         state.blockers = blockers;
         self.ready.insert(key);
+        self.prune(key);
     }
 
     pub(crate) fn get(&self, key: KeyHash) -> Option<&KeyState> {
@@ -436,14 +442,14 @@ impl HeldRecords {
         self.ready.pop_first()
     }
 
-    /// The next record to release for a key. Under a contiguous guard, `next` is the expected
-    /// version.
+    /// The position of the next record to release for a key. Under a contiguous guard, `next` is
+    /// the expected version.
     pub(crate) fn next_release(
         &self,
         key: KeyHash,
         is_contiguous: bool,
         next: Option<Version>,
-    ) -> Option<NextRelease> {
+    ) -> Option<i64> {
         let state = self.keys.get(&key)?;
         if is_contiguous {
             let is_held = |position: &i64| {
@@ -457,9 +463,7 @@ impl HeldRecords {
                 .take_while(|(position, _)| next.is_none_or(|next| *position <= next.0))
                 .find(|(_, stage)| *stage == HeldStage::Held)
                 .map(|(position, _)| position);
-            return first
-                .or_else(|| self.gaps.expired(key).find(is_held))
-                .map(NextRelease::Deliver);
+            return first.or_else(|| self.gaps.expired(key).find(is_held));
         }
         // Strictly in order: the hold of the first record must be committed before any other is
         // released.
@@ -467,19 +471,7 @@ impl HeldRecords {
         if stage != HeldStage::Held {
             return None;
         }
-        let followed_to = state
-            .blockers
-            .dead
-            .as_ref()
-            .and_then(|dead| dead.followed_to);
-        if followed_to.is_some_and(|last| position <= last) {
-            return Some(NextRelease::FollowDead(position));
-        }
-        state
-            .blockers
-            .waiting
-            .is_empty()
-            .then_some(NextRelease::Deliver(position))
+        state.blockers.waiting.is_empty().then_some(position)
     }
 
     /// Releases a held record to this offset of `Lane::Held`. An evicted record is queued

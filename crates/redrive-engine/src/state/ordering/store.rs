@@ -4,10 +4,8 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as MapEntry;
-use redrive_core::config::policy::{Guard, OnExhausted, OrderPolicy, Policy};
-use redrive_core::record::class::Reason;
+use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::headers::input;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
 use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, applied_key};
 use redrive_core::time::Monotonic;
@@ -23,6 +21,7 @@ use crate::delivery::{Disposition, Effect, LaneOffset, Settled};
 
 #[derive(Debug)]
 pub(crate) struct KeyStore {
+    /// If it holds records, those of a key are committed in the order in which they were settled.
     pub(crate) mode: OrderMode,
     /// The newest committed version of each key. Empty if versions are offsets.
     pub(crate) applied: Box<VersionTable>,
@@ -60,17 +59,6 @@ pub(crate) struct KeyStore {
     pub(crate) expiry: Option<ExpiryPass>,
 }
 
-/// What is tracked for each key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OrderMode {
-    /// The newest version.
-    Latest,
-    /// The order in which its records arrived.
-    Arrival,
-    /// The sequence of its versions, without gaps.
-    Contiguous,
-}
-
 /// The last settled, uncommitted record of a key that later ones depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Staged {
@@ -88,17 +76,6 @@ impl Staged {
     }
 }
 
-impl OrderMode {
-    /// Whether records are held. If so, the records of a key are committed in the order in which
-    /// they were settled.
-    pub(crate) const fn holds(self) -> bool {
-        match self {
-            Self::Latest => false,
-            Self::Arrival | Self::Contiguous => true,
-        }
-    }
-}
-
 impl KeyStore {
     /// Builds the store from the content of the state topic.
     pub(crate) fn new(
@@ -108,11 +85,7 @@ impl KeyStore {
         seed: u64,
     ) -> Self {
         let order = &policy.order;
-        let mode = match order.guard {
-            Guard::Contiguous(_) => OrderMode::Contiguous,
-            Guard::None | Guard::Latest(_) if order.parks().is_some() => OrderMode::Arrival,
-            Guard::None | Guard::Latest(_) => OrderMode::Latest,
-        };
+        let mode = order.mode.clone();
         let Keys {
             versions,
             held: records,
@@ -124,7 +97,7 @@ impl KeyStore {
             ..
         } = keys;
         let latest = latest.unwrap_or_default();
-        let has_key_limit = mode == OrderMode::Arrival && !order.is_strict;
+        let has_key_limit = mode.parks() && !order.is_strict();
         let per_key = has_key_limit.then_some(order.held.per_key);
         let mut held = HeldRecords::new(seed, per_key);
         if mode.holds() {
@@ -136,7 +109,7 @@ impl KeyStore {
                 held.restore((versions.hash(&key), position), entry, due);
             }
             for (key, blockers) in blockers {
-                held.restore_blockers(versions.hash(&key), key.into(), blockers);
+                held.restore_blockers(versions.hash(&key), key.into(), blockers, &mode);
             }
         }
         let mut stops = Stops::default();
@@ -174,9 +147,7 @@ impl KeyStore {
 
     pub(crate) fn pauses_source(&self) -> bool {
         // A contiguous guard keeps reading, because the missing versions may still arrive.
-        self.mode == OrderMode::Arrival
-            && !self.reads_when_full
-            && (self.worker_is_full || self.held.is_full())
+        self.mode.parks() && !self.reads_when_full && (self.worker_is_full || self.held.is_full())
     }
 
     /// Whether a key waits for a retry or is stopped.
@@ -222,7 +193,7 @@ impl KeyStore {
     pub(crate) fn stage(&mut self, settled: &mut Settled, order: &OrderPolicy) {
         let at = (settled.id.lane, settled.id.offset);
         settled.effect = self.effect_of(settled, order);
-        settled.dead_predecessor = self.dead_predecessor(settled, order);
+        settled.dead_predecessor = dead_predecessor(settled);
         if let Some(key) = settled.key
             && self.mode.holds()
         {
@@ -239,8 +210,8 @@ impl KeyStore {
                 }
             };
             self.held
-                .on_settled(key, settled, self.mode == OrderMode::Contiguous);
-            if order.is_strict && settled.fate.opens_case() {
+                .on_settled(key, settled, self.mode.is_contiguous());
+            if order.is_strict() && settled.fate.opens_case() {
                 self.stops.on_dead_letter(key, at);
             }
         } else if let Some(Effect { key, newest }) = settled.effect {
@@ -323,51 +294,14 @@ impl KeyStore {
         }
     }
 
-    /// The marker for a dead letter that other records of its key are or may be held behind.
-    pub(crate) fn dead_predecessor(
-        &self,
-        settled: &Settled,
-        order: &OrderPolicy,
-    ) -> Option<Box<DeadPredecessor>> {
-        let Disposition::DeadLetter(verdict) = &settled.fate else {
-            return None;
-        };
-        let key = settled.key?;
-        let origin = &settled.envelope.origin;
-        let marker = |followed_to| {
-            Box::new(DeadPredecessor {
-                origin: origin.clone(),
-                version: settled.envelope.version,
-                followed_to,
-            })
-        };
-        if settled.in_sequence {
-            return Some(marker(None));
-        }
-        if order.parks() != Some(OnExhausted::Follow) || verdict.reason == Reason::PredecessorDead {
-            return None;
-        }
-        let state = self.held.get(key)?;
-        let (last, _) = state.records.last_key_value()?;
-        // A record that arrives behind parked ones and fails at once precedes none of them.
-        let precedes = match settled.read_from.held_position() {
-            Some(position) => position < *last,
-            None => {
-                let position = input::position(&settled.envelope);
-                state.blockers.waits(&position) || state.committed.waits(&position)
-            }
-        };
-        precedes.then(|| marker(Some(*last)))
-    }
-
     /// How a settled record changes the version of its key once it is committed.
     fn effect_of(&self, settled: &Settled, order: &OrderPolicy) -> Option<Effect> {
         let key = settled.key?;
         let envelope = &settled.envelope;
         let version = envelope.version?;
-        let newest = match &order.guard {
-            Guard::None => return None,
-            Guard::Latest(_) => {
+        let newest = match &order.mode {
+            OrderMode::None | OrderMode::Key | OrderMode::Strict => return None,
+            OrderMode::Latest(_) => {
                 // A replay that was forced past the guard does not move its key back.
                 let is_forced_back = || {
                     envelope.life.replay.is_some()
@@ -396,8 +330,8 @@ impl KeyStore {
                 };
                 Entry { version, tag }
             }
-            Guard::Contiguous(_) if !settled.in_sequence => return None,
-            Guard::Contiguous(rules) => {
+            OrderMode::Contiguous(_) if !settled.in_sequence => return None,
+            OrderMode::Contiguous(rules) => {
                 let (known, _) = self.newest(key, (settled.id.lane, settled.id.offset));
                 let first = known.map_or_else(|| rules.first.or(version), Entry::first);
                 match settled.fate {
@@ -433,6 +367,18 @@ impl KeyStore {
         };
         Some(Effect { key, newest })
     }
+}
+
+/// The marker for a dead letter that later versions of its key are or may be held behind.
+pub(crate) fn dead_predecessor(settled: &Settled) -> Option<Box<DeadPredecessor>> {
+    let is_dead = matches!(settled.fate, Disposition::DeadLetter(_));
+    (is_dead && settled.in_sequence && settled.key.is_some()).then(|| {
+        Box::new(DeadPredecessor {
+            origin: settled.envelope.origin.clone(),
+            version: settled.envelope.version,
+            followed_to: None,
+        })
+    })
 }
 
 pub(crate) fn is_forced(envelope: &Envelope) -> bool {

@@ -1,7 +1,9 @@
 use super::*;
 use crate::fixture;
 use redrive_core::config::options::DefaultId;
-use redrive_core::config::policy::{Equal, Guard, Latest, Source, TombstoneVersion, VersionSource};
+use redrive_core::config::policy::{
+    Equal, Latest, OrderMode, Source, TombstoneVersion, VersionSource,
+};
 use redrive_core::record::HeaderName;
 
 fn config(settings: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -139,10 +141,11 @@ fn a_missing_source_or_output_is_refused_and_nothing_is_made_for_a_missing_sourc
 #[test]
 fn a_missing_stale_output_is_refused_and_one_that_is_there_is_kept() {
     let mut pipeline = fixture::pipeline("p");
-    pipeline.policy.order.guard = Guard::Latest(Latest {
+    pipeline.policy.order.mode = OrderMode::Latest(Latest {
         version: VersionSource::Fields(vec![Source::Header(HeaderName::from_static("rev"))]),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
+        retrying: Default::default(),
         stale_output: Some(TopicName::new("p.stale")),
     });
     let topology = fixture::topology("unused", pipeline);

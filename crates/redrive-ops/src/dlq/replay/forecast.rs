@@ -17,7 +17,6 @@ use crate::dlq::replay::plan::{Preview, ReplayPlan, Replayer};
 use crate::dlq::replay::{ReplaySpec, copy, generate_id};
 use crate::dlq::versions::{OffsetOrder, Versions};
 use crate::error::DlqError;
-use redrive_core::config::policy::Guard;
 use redrive_core::record::Record;
 use redrive_core::record::headers::expiry::has_expired;
 use redrive_core::record::position::{Offset, Partition};
@@ -174,7 +173,7 @@ impl<'a> Predictor<'a> {
             return Err(NoCall::Retrying);
         }
         if let Some(key) = key
-            && policy.order.is_strict
+            && policy.order.is_strict()
         {
             if self.versions.is_head(key, record) {
                 let fails = reading.defect.is_some() && !reading.is_filtered;
@@ -188,8 +187,7 @@ impl<'a> Predictor<'a> {
             }
         }
         // The contiguous guard counts the version of a record that the filter excludes.
-        let is_counted =
-            matches!(policy.order.guard, Guard::Contiguous(_)) && reading.defect.is_none();
+        let is_counted = policy.order.mode.is_contiguous() && reading.defect.is_none();
         if reading.is_filtered && !is_counted {
             return Err(NoCall::Filtered);
         }

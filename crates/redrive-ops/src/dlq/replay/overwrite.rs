@@ -8,7 +8,7 @@ use crate::dlq::replay::ReplayMode;
 use crate::dlq::replay::mirror_place::Places;
 use crate::dlq::versions::{OffsetOrder, Versions};
 use crate::error::DlqError;
-use redrive_core::config::policy::{Equal, Guard, OrderKey, OrderPolicy};
+use redrive_core::config::policy::{Equal, OrderKey, OrderMode, OrderPolicy};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher};
@@ -22,20 +22,18 @@ pub(super) fn warning(
     is_forced: bool,
     has_unknown_keys: bool,
 ) -> Option<String> {
-    let cause = match &order.guard {
-        Guard::None if order.is_strict && !has_unknown_keys => return None,
-        Guard::None if order.is_strict => "some of these records join the end of their key's line",
-        Guard::None if order.holds() => {
-            "`park` does not stop an old record, and the pipeline has no guard"
-        }
-        Guard::None => "the pipeline has no guard",
+    let cause = match &order.mode {
+        OrderMode::Strict if !has_unknown_keys => return None,
+        OrderMode::Strict => "some of these records join the end of their key's line",
+        OrderMode::Key => "`park` does not stop an old record, and the pipeline has no guard",
+        OrderMode::None => "the pipeline has no guard",
         _ if is_forced => "--force-version bypasses the guard",
         _ if order.uses_offsets() => return None,
         _ if has_unknown_keys => "the guard has no version for some of the keys",
-        Guard::Latest(rules) if rules.equal == Equal::Apply => {
+        OrderMode::Latest(rules) if rules.equal == Equal::Apply => {
             "`order.equal` applies a repeated version"
         }
-        Guard::Latest(_) | Guard::Contiguous(_) => return None,
+        OrderMode::Latest(_) | OrderMode::Contiguous(_) => return None,
     };
     Some(format!(
         "if a key has a later record, this can overwrite newer data: {cause}"

@@ -479,7 +479,7 @@ impl<'a> Planner<'a, '_> {
             format!("{} {}", letter.class(), letter.reason())
         };
         let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
-        self.has_unknown_keys |= if self.client.pipeline.policy.order.is_strict {
+        self.has_unknown_keys |= if self.client.pipeline.policy.order.is_strict() {
             self.order.kind == ReplayMode::Resend
                 || !self.stopping.contains(&(task, letter.id.clone()))
         } else {

@@ -417,7 +417,7 @@ fn allowance(job: &Job, results: &ReplayResults, batch: u64, order: &OrderPolicy
         .unwrap_or(job.planned)
         .min(job.planned)
         .min(back.saturating_add(batch));
-    let parks = order.parks().is_some();
+    let parks = order.parks();
     let most_parked = parks.then(|| results.ended().saturating_add(MAX_PARKED));
     most.min(most_parked.unwrap_or(most))
         .saturating_sub(job.sent)
@@ -425,16 +425,13 @@ fn allowance(job: &Job, results: &ReplayResults, batch: u64, order: &OrderPolicy
 
 #[cfg(test)]
 mod tests {
-    use redrive_core::config::policy::{OnExhausted, WhileRetrying};
+    use redrive_core::config::policy::OrderMode;
 
     use super::*;
 
     /// What a job of a million records sends if workers read them all, and only `ended` get a result.
-    fn sent(retrying: WhileRetrying, ended: u64) -> u64 {
-        let order = OrderPolicy {
-            retrying,
-            ..OrderPolicy::default()
-        };
+    fn sent(mode: OrderMode, ended: u64) -> u64 {
+        let order = OrderPolicy::from(mode);
         let mut job = Job {
             planned: 1_000_000,
             ..Job::default()
@@ -451,10 +448,9 @@ mod tests {
 
     #[test]
     fn only_under_park_a_job_waits_while_100000_records_have_no_result() {
-        let park = WhileRetrying::Park(OnExhausted::Continue);
-        assert_eq!(sent(park, 0), 100_000);
-        assert_eq!(sent(park, 7), 100_007);
-        assert_eq!(sent(park, 950_000), 1_000_000);
-        assert_eq!(sent(WhileRetrying::Overtake, 0), 1_000_000);
+        assert_eq!(sent(OrderMode::Key, 0), 100_000);
+        assert_eq!(sent(OrderMode::Key, 7), 100_007);
+        assert_eq!(sent(OrderMode::Key, 950_000), 1_000_000);
+        assert_eq!(sent(OrderMode::None, 0), 1_000_000);
     }
 }

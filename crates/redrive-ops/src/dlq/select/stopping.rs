@@ -19,7 +19,7 @@ pub(in crate::dlq) fn without_letter(
     filter: &Filter,
 ) -> Result<Vec<(Partition, CaseId, Case)>, DlqError> {
     let client = reader.client;
-    if !client.pipeline.policy.order.is_strict || filter.needs_record() {
+    if !client.pipeline.policy.order.is_strict() || filter.needs_record() {
         return Ok(Vec::new());
     }
     let topic = &client.pipeline.dead_letter.name;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::keys::fixture::{Log, counting, latest, strict};
-use redrive_core::config::policy::{First, OrderKey, OrderPolicy};
+use redrive_core::config::policy::{First, OrderKey, OrderMode, OrderPolicy};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, Version};
 use redrive_core::state::repartition::{STAGE_KEY, Stage};
@@ -75,7 +75,7 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
     );
     let by_partition = OrderPolicy {
         key: OrderKey::Partition,
-        ..OrderPolicy::default()
+        ..OrderMode::None.into()
     };
     assert_eq!(
         scan(&log, &by_partition).problems(),
@@ -147,7 +147,7 @@ fn a_held_record_that_is_stale_or_has_no_sequence_is_reported() {
         [passed]
     );
     // Without the contiguous guard, positions are not versions.
-    let found = scan(&log, &OrderPolicy::default()).problems();
+    let found = scan(&log, &OrderMode::None.into()).problems();
     assert_eq!(
         found.iter().map(StateProblem::word).collect::<Vec<_>>(),
         ["held-by-another-order"; 3]

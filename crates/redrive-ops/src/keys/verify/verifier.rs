@@ -6,7 +6,7 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use crate::keys::collect::{attempted_version, key_of};
-use redrive_core::config::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
+use redrive_core::config::policy::{Contiguous, First, OrderKey, OrderMode, OrderPolicy};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher, Version};
 use redrive_core::state::{BadStateEntry, Held, StateEntry};
@@ -211,7 +211,7 @@ impl StateVerifier {
                 position,
                 held,
             }) => found = self.take_held(logged, key, position, held),
-            Ok(StateEntry::Attempts(key)) if matches!(self.order.guard, Guard::Latest(_)) => {
+            Ok(StateEntry::Attempts(key)) if matches!(self.order.mode, OrderMode::Latest(_)) => {
                 match attempted_version(key, value) {
                     Ok(version) => {
                         self.known(key, logged, version.is_some()).attempted = version.is_some()
@@ -227,10 +227,11 @@ impl StateVerifier {
             }
             Ok(StateEntry::Stop { key, stop }) => {
                 self.known(key, logged, stop.is_some()).stopped = stop.is_some();
-                found = (stop.is_some() && !self.order.is_strict).then(|| StateProblem::Stopped {
-                    key: self.hasher.hash(key),
-                    place: here,
-                });
+                found =
+                    (stop.is_some() && !self.order.is_strict()).then(|| StateProblem::Stopped {
+                        key: self.hasher.hash(key),
+                        place: here,
+                    });
             }
             Ok(StateEntry::Stage) => found = value.map(|_| StateProblem::Growing { place: here }),
             Ok(
@@ -363,7 +364,7 @@ impl StateVerifier {
                 .map(|place| (*place, StateProblem::Foreign { place: *place })),
         );
         // Only this guard has versions as the positions of held records.
-        if let Guard::Contiguous(rules) = &self.order.guard {
+        if let OrderMode::Contiguous(rules) = &self.order.mode {
             let problem = |(held, offset): (&_, &_)| self.held_problem(rules, *held, *offset);
             problems.extend(self.held.iter().filter_map(problem));
         }

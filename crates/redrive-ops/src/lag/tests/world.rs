@@ -241,7 +241,10 @@ impl World {
                     keys.oldest_held = (age != "none").then(|| ago(age).as_millis());
                 }
                 ["new-owner"] => self.sent_keys = None,
-                ["strict"] => self.pipeline.policy.order.is_strict = true,
+                ["strict"] => {
+                    self.pipeline.policy.order.mode =
+                        redrive_core::config::policy::OrderMode::Strict
+                }
                 ["due"] => self.pipeline.policy.due = Some(HeaderName::new("at")),
                 ["stop-key", case, age, waiting] => {
                     let oldest = [(ago(age).as_millis(), case, count(waiting))];

@@ -314,9 +314,8 @@ impl Checker {
                 (id.offset.0, version, in_source),
             );
             // A deferred record enters the held lane to be parked, so before earlier ones are released.
-            let follows_in_source = |earlier| {
-                id.lane == Lane::Held && policy.order.parks().is_some() && earlier < in_source
-            };
+            let follows_in_source =
+                |earlier| id.lane == Lane::Held && policy.order.parks() && earlier < in_source;
             // An older version may be handled late if it was dropped because of an output that the
             // broker then rejected.
             if last.is_some_and(|(last, newer, earlier)| {

@@ -202,7 +202,7 @@ impl Checker {
             let stored = cluster.log(root.place).at(root.offset);
             stored.is_some_and(|stored| order_key(&self.policy.order, &stored.record) == key)
         };
-        (self.policy.order.is_guarded() || self.policy.order.is_strict)
+        (self.policy.order.is_guarded() || self.policy.order.is_strict())
             && self
                 .rejected_outputs
                 .iter()

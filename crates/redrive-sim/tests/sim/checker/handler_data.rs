@@ -136,7 +136,7 @@ impl Checker {
         let root = RecordOrigin::of(envelope);
         let version = envelope.version.map_or(root.offset, |version| version.0);
         let may_be_taken_back =
-            order.is_strict && self.may_be_reevaluated(cluster, root.place, Some(key.to_vec()));
+            order.is_strict() && self.may_be_reevaluated(cluster, root.place, Some(key.to_vec()));
         let rows = &mut self.handler_data.rows;
         let row = rows.entry((caller.1, key.to_vec())).or_default();
         let start = cluster.log(root.place).start();
@@ -254,9 +254,9 @@ impl Checker {
                     .endings
                     .iter()
                     .rfind(|ending| ending.root == newer);
-                last.is_some_and(|ending| {
-                        matches!(&ending.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
-                    })
+                last.is_some_and(
+                    |ending| matches!(&ending.fate, Fate::Dead(why) if why == "cancelled"),
+                )
             }
             State::Emitted | State::Dropped => false,
         }

@@ -48,8 +48,6 @@ pub(super) struct HeldRecords {
     applies: BTreeMap<TaskKey, i64>,
     /// The records that the current transaction consumes.
     pub(super) consumed: BTreeSet<RecordOrigin>,
-    /// The records that the current transaction dead-letters because they follow a dead letter.
-    pub(super) followers: Vec<RecordOrigin>,
     /// For each key with contiguous versions: the applied version and the first version.
     counted: BTreeMap<TaskKey, (i64, i64)>,
     /// The last output of each key.
@@ -327,29 +325,20 @@ impl Checker {
         standing.into_iter().flatten()
     }
 
-    /// Checks the `park` guard: the output of a key is in source order, and records behind a dead
-    /// letter follow it.
+    /// Checks that the output of a key is in source order, if records are parked.
     pub(super) fn parked_in_order(
         &mut self,
         cluster: &Cluster,
         serial: TxnNumber,
     ) -> Result<(), Breach> {
-        if self.policy.order.parks().is_none() {
+        if !self.policy.order.parks() {
             return Ok(());
-        }
-        for follower in std::mem::take(&mut self.holds.followers) {
-            if !self.check_follows_dead_letter(cluster, follower) {
-                return broken(
-                    Invariant::ONE_FATE_PER_RECORD,
-                    format!("{follower:?} follows no dead letter"),
-                );
-            }
         }
         let outputs = cluster
             .written(serial, Topic::Output)
             .filter_map(|(.., stored)| stored.origin);
         for root in outputs.filter(|root| root.place.topic == Topic::Source) {
-            let is_late = self.is_scheduled(cluster, root) && !self.policy.order.is_strict;
+            let is_late = self.is_scheduled(cluster, root) && !self.policy.order.is_strict();
             if Exemption::JoinsKeyLate.covers(is_late || self.histories[&root].is_replayed()) {
                 continue;
             }
@@ -380,26 +369,6 @@ impl Checker {
         let due = self.policy.due.as_ref();
         original.zip(due).is_some_and(|(original, due)| {
             lineage::text(&original.record.headers, due.as_str()).is_some()
-        })
-    }
-
-    /// R1 for a dead letter that follows another: an earlier dead letter exists.
-    fn check_follows_dead_letter(&self, cluster: &Cluster, follower: RecordOrigin) -> bool {
-        let key = |root: RecordOrigin| {
-            let original = cluster.log(root.place).at(root.offset)?;
-            order_key(&self.policy.order, &original.record)
-        };
-        let own = key(follower);
-        self.histories.iter().any(|(root, history)| {
-            *root != follower
-                && (root.place != follower.place
-                    || root.offset < follower.offset
-                    || self.is_scheduled(cluster, follower)
-                    || self.histories[&follower].is_replayed()
-                    || history.is_replayed())
-                && root.place.partition == follower.place.partition
-                && history.ends.dead > 0
-                && key(*root) == own
         })
     }
 

@@ -43,7 +43,7 @@ impl Checker {
     ) -> Result<(), Breach> {
         let order = &self.policy.order;
         let root = RecordOrigin::of(&delivery.envelope);
-        if !order.is_strict || root.place != TopicPartition::lane(Lane::Source, caller.1) {
+        if !order.is_strict() || root.place != TopicPartition::lane(Lane::Source, caller.1) {
             return Ok(());
         }
         if matches!(outcome, Outcome::Done(_)) {
@@ -90,7 +90,7 @@ impl Checker {
         cluster: &Cluster,
         serial: TxnNumber,
     ) -> Result<(), Breach> {
-        if !self.policy.order.is_strict {
+        if !self.policy.order.is_strict() {
             return Ok(());
         }
         let policy = self.policy.clone();

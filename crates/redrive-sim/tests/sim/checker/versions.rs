@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::config::policy::{Equal, Latest, OnExhausted, TombstoneVersion};
+use redrive_core::config::policy::{Equal, Latest, TombstoneVersion};
 use redrive_core::record::Record;
 use redrive_core::state::guard::{Version, fingerprint};
 use redrive_core::state::{GuardKey, StoredAttempts};
@@ -732,10 +732,6 @@ impl Checker {
             "cancelled" => is_cancelled(&stored),
             "version-gap" => count(&policy.order)
                 .is_some_and(|rules| self.check_gap_expired(cluster, record, rules, now)),
-            "predecessor-dead" => {
-                self.holds.followers.push(record.source);
-                policy.order.parks() == Some(OnExhausted::Follow)
-            }
             "no-version" => {
                 version.is_none()
                     && rules.is_some_and(|rules| {

@@ -239,7 +239,7 @@ impl World {
         // Only an operator releases a stopped key, whose records can be deferred or pause their partition.
         let is_late = self.now > self.plan.faults_end + Duration::from_secs(3_600);
         let needs_operator = self.faults == Faults::Over
-            && self.plan.policy.order.is_strict
+            && self.plan.policy.order.is_strict()
             && (is_late || self.state_snapshot().task_with_deferrals().is_some())
             && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
         self.changes.needs_operator = needs_operator;

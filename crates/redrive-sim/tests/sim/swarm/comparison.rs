@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::options::{BreakerCounts, CommitOrder};
-use redrive_core::config::policy::{OnExhausted, TombstoneVersion};
+use redrive_core::config::policy::TombstoneVersion;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::outcome::Cause;
 use redrive_core::operator::control::{self, Command};
@@ -282,7 +282,6 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
         .endings_of(line)
         .iter()
         .any(|ending| ending.fate == gap);
-    let follows = order.parks() == Some(OnExhausted::Follow);
     if let Some(timeout) = order.gap_timeout() {
         // A version that arrives about when its gap times out may be in time or not.
         let is_close = |(index, (_, early)): (usize, &(RecordOrigin, &Record))| {
@@ -306,17 +305,10 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
             .map(|(root, _)| *root)
             .collect();
     }
-    // A conflict of versions is a dead letter too, which the records that it holds then follow.
-    let conflict = Fate::Dead("version-conflict".to_owned());
-    let is_followed = follows
-        && without
-            .endings_of(line)
-            .iter()
-            .any(|ending| ending.fate == conflict);
-    if !line.iter().any(fails) && !is_followed || !order.is_guarded() && !follows {
+    if !line.iter().any(fails) || !order.is_guarded() {
         return line.iter().map(|(root, _)| *root).collect();
     }
-    if follows || rules(order).is_none_or(|rules| rules.tombstone == TombstoneVersion::Next) {
+    if rules(order).is_none_or(|rules| rules.tombstone == TombstoneVersion::Next) {
         return Vec::new();
     }
     // The newest version decides what the handler ends with.
@@ -380,7 +372,7 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
     let saturated = saturated_by_new_hangs(plan, with);
     let stops_its_key = |root: &RecordOrigin| {
         let mut endings = with.endings.iter().filter(|ending| ending.root == *root);
-        plan.policy.order.is_strict && endings.any(|ending| matches!(ending.fate, Fate::Dead(_)))
+        plan.policy.order.is_strict() && endings.any(|ending| matches!(ending.fate, Fate::Dead(_)))
     };
 
     for line in with.lines(&plan.policy.order) {

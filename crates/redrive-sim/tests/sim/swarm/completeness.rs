@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use redrive_core::config::policy::Guard;
+use redrive_core::config::policy::OrderMode;
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::WriterId;
@@ -74,14 +74,13 @@ generated! { |plan, process|
     "identity.ignore-headers" => plan.policy.default_id.is_content(),
     "order.key" => plan.policy.order.key,
     "order.version" => rules(&plan.policy.order)?.version,
-    "order.guard" => (std::mem::discriminant::<Guard>(&plan.policy.order.guard), plan.with_strict_order().is_some()),
+    "order.guard" => (std::mem::discriminant::<OrderMode>(&plan.policy.order.mode), plan.with_strict_order().is_some()),
     "order.equal" => rules(&plan.policy.order)?.equal,
     "order.tombstone-without-version" => rules(&plan.policy.order)?.tombstone,
     "order.stale-output" => plan.policy.order.stale_output(),
     "order.gap-timeout" => count(&plan.policy.order)?.gap_timeout,
     "order.first" => count(&plan.policy.order)?.first,
-    "order.while-retrying" => plan.policy.order.parks().is_some(),
-    "order.on-exhausted" => plan.policy.order.parks()?,
+    "order.while-retrying" => plan.policy.order.parks(),
     "order.held-per-key" => plan.policy.order.held.per_key,
     "order.held-bytes" => plan.policy.order.held.bytes,
     "order.forget-after" => plan.policy.order.forget_after?,
@@ -121,7 +120,8 @@ const NOT_GENERATED: &[(&str, &str)] = &[
     ("it only supplies the values of other keys", "defaults"),
     (
         "the engine never sees it",
-        "edition app kafka http log tracing schema-registry start topics tenants.expose-names order.co-partitioned",
+        "edition app kafka http log tracing schema-registry start topics tenants.expose-names order.co-partitioned \
+         order.on-exhausted",
     ),
     (
         "it only names topics",

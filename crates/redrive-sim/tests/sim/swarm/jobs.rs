@@ -367,7 +367,9 @@ impl World {
             .foreign
             .iter()
             .any(|header| Some(&header.name) == policy.due.as_ref());
-        policy.order.parks()?;
+        if !policy.order.parks() {
+            return None;
+        }
         let key = policy.order.key_of(envelope)?;
         (!Exemption::JoinsKeyLate.covers(envelope.life.replay.is_some() || is_scheduled))
             .then(|| key.to_vec())

@@ -21,8 +21,7 @@ use std::time::Duration;
 use redrive_core::config::limits::{BreakerRule, Rate};
 use redrive_core::config::options::{BreakerCounts, CommitOrder, DefaultId};
 use redrive_core::config::policy::{
-    Equal, First, Guard, OnExhausted, OrderKey, OrderPolicy, Policy, TombstoneVersion,
-    VersionSource,
+    Equal, First, OrderKey, OrderMode, OrderPolicy, Policy, TombstoneVersion, VersionSource,
 };
 use redrive_core::config::tenant::{TenantLimit, TenantLimits};
 use redrive_core::record::position::WriterId;
@@ -130,13 +129,15 @@ fn order(order: &OrderPolicy, keys: &mut Keys) {
     if order.key == OrderKey::Partition {
         keys.text("order.key", "partition");
     }
-    match &order.guard {
-        Guard::None => {}
-        Guard::Latest(rules) if rules.version == VersionSource::Offset => {
+    match &order.mode {
+        OrderMode::None => keys.text("order.guard", "none"),
+        OrderMode::Key => {}
+        OrderMode::Strict => keys.text("order.guard", "strict"),
+        OrderMode::Latest(rules) if rules.version == VersionSource::Offset => {
             keys.text("order.guard", "latest");
             keys.text("order.version", "offset");
         }
-        Guard::Latest(rules) => {
+        OrderMode::Latest(rules) => {
             keys.text("order.guard", "latest");
             keys.text("order.version.header", VERSION);
             let equal = match rules.equal {
@@ -149,7 +150,7 @@ fn order(order: &OrderPolicy, keys: &mut Keys) {
                 keys.text("order.tombstone-without-version", "next");
             }
         }
-        Guard::Contiguous(rules) => {
+        OrderMode::Contiguous(rules) => {
             keys.text("order.guard", "contiguous");
             keys.text("order.version.header", VERSION);
             keys.text("order.gap-timeout", "1h");
@@ -158,11 +159,8 @@ fn order(order: &OrderPolicy, keys: &mut Keys) {
             }
         }
     }
-    if let Some(on_exhausted) = order.parks() {
+    if order.parks() {
         keys.text("order.while-retrying", "park");
-        if on_exhausted == OnExhausted::Follow {
-            keys.text("order.on-exhausted", "follow");
-        }
     }
     if order.holds() {
         keys.set("order.held-per-key", order.held.per_key);
@@ -269,8 +267,8 @@ mod tests {
             let [real, simulated] = [&compiled.pipelines[0].policy, drawn.policy()].map(|policy| {
                 let order = &policy.order;
                 (
-                    (std::mem::discriminant(&order.guard), order.uses_offsets()),
-                    (order.key.clone(), order.retrying),
+                    (std::mem::discriminant(&order.mode), order.uses_offsets()),
+                    (order.key.clone(), order.parks()),
                     policy
                         .tenants
                         .as_ref()

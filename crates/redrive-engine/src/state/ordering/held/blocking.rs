@@ -17,7 +17,7 @@ pub(super) fn update_blockers(blockers: &mut Blockers, settled: &Settled) {
         None => blockers
             .dead
             .take()
-            .and_then(|dead| update_dead_predecessor(dead, settled)),
+            .filter(|dead| !is_passed(dead, settled)),
     };
 }
 
@@ -77,27 +77,11 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
     }
 }
 
-/// The dead predecessor after a record, if it still matters.
-fn update_dead_predecessor(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
-    let Some(last) = dead.followed_to else {
-        let applied_or_skipped = matches!(
-            settled.fate,
-            Disposition::Emit(_) | Disposition::Filtered | Disposition::Answered(_)
-        );
-        return (!applied_or_skipped || settled.envelope.version < dead.version).then_some(dead);
-    };
-    match settled.fate.hold_position() {
-        Some(0) => None,
-        // A record that is parked after the predecessor failed is not dead-lettered with it, even
-        // if it reuses an earlier position.
-        Some(position) => Some(DeadPredecessor {
-            followed_to: Some(last.min(position.saturating_sub(1))),
-            ..dead
-        }),
-        None => settled
-            .read_from
-            .held_position()
-            .is_none_or(|position| position < last)
-            .then_some(dead),
-    }
+/// Whether a record moves its key to the version of its dead predecessor, or beyond it.
+fn is_passed(dead: &DeadPredecessor, settled: &Settled) -> bool {
+    let is_applied_or_skipped = matches!(
+        settled.fate,
+        Disposition::Emit(_) | Disposition::Filtered | Disposition::Answered(_)
+    );
+    is_applied_or_skipped && settled.envelope.version >= dead.version
 }

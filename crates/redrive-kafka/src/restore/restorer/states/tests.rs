@@ -10,7 +10,10 @@ fn states() -> StateReader {
         ..PartitionRestore::new(
             Epoch(1),
             Offset(90),
-            (KeyHasher::new(1), OrderPolicy::default()),
+            (
+                KeyHasher::new(1),
+                redrive_core::config::policy::OrderMode::None.into(),
+            ),
         )
     };
     let readings = [

@@ -26,7 +26,7 @@ use crate::world::World;
 
 /// Writes the mirror's source to `new`. Returns its state and its offsets.
 pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
-    if new.plan.policy.order.is_strict {
+    if new.plan.policy.order.is_strict() {
         Exemption::StopsNotMirrored.count();
     }
     for (root, mirrored) in &mirror.source {

@@ -90,7 +90,7 @@ impl Mirror {
                 mirror.contents.insert((output.key, output.value));
             }
             let mut failed = copy(Topic::DeadLetter);
-            if old.plan.policy.order.is_strict {
+            if old.plan.policy.order.is_strict() {
                 stopping.extend(failed.iter().filter_map(origin_of));
                 keep_resolved(&mut failed, &copy(Topic::Cases));
             }
