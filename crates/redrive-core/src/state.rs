@@ -39,6 +39,7 @@ pub mod repartition;
 pub(crate) mod restored;
 pub mod returns;
 pub mod source_scan;
+pub mod tail;
 pub mod tier_counts;
 pub mod write_log;
 
@@ -66,6 +67,7 @@ use crate::time::Timestamp;
 use applied::APPLIED;
 use blockers::BLOCKERS;
 use held::{CLOCK, HELD};
+use tail::Tail;
 
 /// The kind of a lane's position.
 const POSITION: &[u8] = b"p";
@@ -114,6 +116,13 @@ pub enum StateEntry<'a> {
         key: &'a [u8],
         /// `None` for a tombstone.
         stop: Option<Stop>,
+    },
+    /// The dead letters of a key that no success has followed.
+    Tail {
+        /// The order key.
+        key: &'a [u8],
+        /// `None` for a tombstone, or a value that cannot be read.
+        tail: Option<Tail>,
     },
     /// The clock of the task.
     Clock(Option<TaskClock>),
@@ -337,6 +346,7 @@ impl<'a> StateEntry<'a> {
                     Some(GuardKey::Attempts(key)) => Self::Attempts(key),
                     Some(GuardKey::Late(key)) => Self::Late(key),
                     None => withdrawn::entry_of(whole)
+                        .or_else(|| tail::entry_of(whole, value))
                         .or_else(|| returns::entry_of(whole))
                         .or_else(|| deferred::entry_of(whole))
                         .or_else(|| JobSlotId::read(whole).map(Self::JobSlot))

@@ -16,7 +16,7 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::headers::Payload;
 use redrive_core::record::position::{Lane, Origin, Partition};
-use redrive_core::record::replay::{Replay, ReplayKind, ReplayResult};
+use redrive_core::record::replay::{Replay, ReplayId, ReplayKind, ReplayResult};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::{Dropped, Target, Write};
 
@@ -24,6 +24,8 @@ use crate::context::Context;
 use crate::delivery::{Disposition, Settled, replayed_case};
 use crate::state::control::cases::StagedCases;
 use crate::{returns, write};
+
+const OVERTAKEN_NOTE: &str = "a later record of its key may have taken effect";
 
 /// Adds the case changes and the receipt of a settled record. Returns the number of the case
 /// that it opens, or 0.
@@ -162,13 +164,13 @@ impl CaseWriter<'_> {
         if let Some((id, state)) = id.zip(state)
             && !has_ended
         {
-            let holder = Holder {
+            let holder = (state != State::Open).then(|| Holder {
                 name: replay.id.as_str().into(),
                 lease: Duration::ZERO,
-            };
+            });
             let case = case
                 .unwrap_or(Case::open(self.now, *origin_timestamp))
-                .next(state, Some(holder), self.now);
+                .next(state, holder, self.now);
             let notes = [
                 (is_first && replay.errand == Some(ReplayKind::Edit))
                     .then(|| format!("with the value of `{copy}`")),
@@ -235,6 +237,19 @@ impl CaseWriter<'_> {
             ),
             Disposition::Drop(Dropped::Stale) => {
                 (ReplayResult::Stale, Some(State::Stale), String::new())
+            }
+            Disposition::Drop(Dropped::Overtaken) => {
+                let id = settled
+                    .envelope
+                    .life
+                    .replay
+                    .as_ref()
+                    .map(|replay| &replay.id);
+                let has_waited = case.is_some_and(|case| {
+                    case.state == State::Replaying && case.replay() == id.map(ReplayId::as_str)
+                });
+                let state = has_waited.then_some(State::Open);
+                (ReplayResult::Overtaken, state, OVERTAKEN_NOTE.to_owned())
             }
             Disposition::Drop(Dropped::Withdrawn) => {
                 let detail = match case {

@@ -340,6 +340,9 @@ fn handle_timer(assignment: &mut Assignment, timer: Timer, cx: &mut Context<'_>)
         Timer::Revoke(_) => assignment.wind_down(partition, cx),
         Timer::Recommit(_) => {
             task.control.expire_cases(cx.policy, cx.now.wall);
+            if let Some(tails) = task.order.tails_mut() {
+                tails.expire(cx.policy.dead_letters.cases_retention(), cx.now.wall);
+            }
             commit::on_recommit_timer(task.id(), cx);
         }
         Timer::Checkpoint(_) => checkpoint::on_timer(task, cx),

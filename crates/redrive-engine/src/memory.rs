@@ -42,6 +42,11 @@ impl MemoryBudget {
         self.limit / 4
     }
 
+    /// The limit of the tails of keys. The replay of a dead letter without one needs a search of the source.
+    pub(crate) const fn tails_limit(&self) -> usize {
+        self.limit / 4
+    }
+
     /// The limit of the records of returns. A pipeline that has them defers nothing.
     pub(crate) const fn returns_limit(&self) -> usize {
         self.limit

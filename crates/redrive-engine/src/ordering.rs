@@ -39,6 +39,7 @@ pub(crate) mod source_index;
 pub(crate) mod state_write;
 pub(crate) mod stop_write;
 pub(crate) mod strict;
+pub(crate) mod tail;
 mod tombstone;
 pub(crate) mod write_ahead;
 
@@ -358,6 +359,9 @@ fn settle(
     }
     if fate.changes_case(&pending.envelope) {
         await_cases(task, cx);
+    }
+    if let Some(store) = &mut task.order.store {
+        tail::on_settled(store, id, &mut pending, &fate, cx);
     }
     let ActiveDelivery {
         envelope,

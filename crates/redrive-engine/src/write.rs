@@ -205,7 +205,8 @@ pub(crate) fn estimated_bytes(settled: &Settled) -> usize {
         | Disposition::Drop(Dropped::Stale) => {
             size(settled.envelope.key.as_ref()) + size(value_of(settled))
         }
-        Disposition::Defer | Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) => {
+        Disposition::Defer
+        | Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn | Dropped::Overtaken) => {
             return 0;
         }
         Disposition::Filtered => 0,

@@ -368,6 +368,7 @@ impl Search<'_> {
                     | StateEntry::Late(_)
                     | StateEntry::OffsetBase
                     | StateEntry::Forgotten(_)
+                    | StateEntry::Tail { .. }
                     | StateEntry::Finished(_)
                     | StateEntry::VersionPrecision
                     | StateEntry::JobSlot(_)

@@ -54,7 +54,7 @@ impl GuardSeries {
                 matches!(verdict.reason, Reason::VersionConflict | Reason::VersionGap)
                     .then_some(&self.quarantined)
             }
-            Fate::Drop(Dropped::Withdrawn)
+            Fate::Drop(Dropped::Withdrawn | Dropped::Overtaken)
             | Fate::Retry(_)
             | Fate::Hop
             | Fate::InProgress

@@ -73,11 +73,12 @@ impl LaneSeries {
     }
 
     pub(super) const fn dropped(&self, why: Dropped) -> &IntCounter {
-        let [duplicate, stale, withdrawn] = &self.dropped;
+        let [duplicate, stale, withdrawn, overtaken] = &self.dropped;
         match why {
             Dropped::Duplicate => duplicate,
             Dropped::Stale => stale,
             Dropped::Withdrawn => withdrawn,
+            Dropped::Overtaken => overtaken,
         }
     }
 

@@ -378,6 +378,11 @@ impl OrderPolicy {
         matches!(self.mode, OrderMode::Strict)
     }
 
+    /// Whether a replay needs the operator's word once a later record of its key may have taken effect.
+    pub const fn stops_overtaken_replays(&self) -> bool {
+        matches!(self.mode, OrderMode::Key | OrderMode::Strict)
+    }
+
     /// Returns whether the version is the source offset.
     pub const fn uses_offsets(&self) -> bool {
         matches!(

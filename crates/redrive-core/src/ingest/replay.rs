@@ -7,6 +7,7 @@ use crate::record::envelope::{Envelope, Identity, RetryState};
 use crate::record::facts::Facts;
 use crate::record::headers::first_origin::FirstOrigin;
 use crate::record::headers::input::{InputCopy, Position};
+use crate::record::headers::place::{Place, stored_sent_through};
 use crate::record::headers::read::{
     ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, non_negative, origin,
     parsed, read_held, read_retry_state, time, topic,
@@ -94,7 +95,7 @@ pub fn read_replay_record(
         version,
         schema_id,
         life,
-        facts: read_facts(&control, policy)?.boxed(),
+        facts: read_facts(&control, &errand, policy)?.boxed(),
         ..found
     };
     join_key(&mut envelope, policy);
@@ -142,11 +143,20 @@ fn read_life(
 }
 
 /// The facts that a replay keeps.
-fn read_facts(control: &ControlHeaders<'_>, policy: &Policy) -> Result<Facts, BadControlHeader> {
+fn read_facts(
+    control: &ControlHeaders<'_>,
+    errand: &ReplayKind,
+    policy: &Policy,
+) -> Result<Facts, BadControlHeader> {
     let mut facts = Facts {
         ignores_expiry: expiry::stored(control)?,
         ..Facts::default()
     };
+    // An import may come from another pipeline.
+    if *errand != ReplayKind::Import {
+        facts.place = Place::stored(control)?;
+        facts.sent_through = stored_sent_through(control)?;
+    }
     if policy.consumer.is_some() {
         facts.first_origin = FirstOrigin::stored(control)?;
     }

@@ -9,6 +9,8 @@ use crate::record::headers::first_origin::FirstOrigin;
 use crate::record::headers::held_fate::HeldFate;
 use crate::record::headers::input::{InputCopy, JoinedKey};
 use crate::record::headers::job::JobLocation;
+use crate::record::headers::place::Place;
+use crate::record::position::Offset;
 
 /// The estimated memory of a header or a fact, without its value.
 pub(super) const ENTRY_WEIGHT: usize = 64;
@@ -23,6 +25,9 @@ pub(crate) struct Facts {
     pub(crate) job: Option<JobLocation>,
     pub(crate) held_fate: Option<Box<HeldFate>>,
     pub(crate) first_origin: Option<FirstOrigin>,
+    pub(crate) place: Option<Place>,
+    /// For a replay, the last record of its key that its job sends.
+    pub(crate) sent_through: Option<Offset>,
     /// Whether the record is being replayed with `--ignore-expiry`.
     pub(crate) ignores_expiry: bool,
     /// Never stored: the codec finds it out again.
@@ -52,6 +57,8 @@ impl Facts {
             self.held_fate.as_ref().map(|fate| fate.to_string().len()),
             first.map(|first| first.origin.with_text_parts(|parts| text_length(&parts))),
             first.and_then(|first| Some(digits.format(first.timestamp?.as_millis()).len())),
+            self.place.map(|_| size_of::<Place>()),
+            self.sent_through.map(|_| size_of::<Offset>()),
             self.ignores_expiry.then_some("true".len()),
             (self.completeness == Completeness::Complete).then_some(0),
         ];
@@ -72,7 +79,7 @@ mod tests {
     use crate::record::envelope::Envelope;
     use crate::record::headers::input::Position;
     use crate::record::headers::{Packer, name, read_held};
-    use crate::record::position::{Offset, Origin};
+    use crate::record::position::Origin;
     use crate::record::{Header, Record};
     use crate::time::Timestamp;
     use crate::worker::event::Delivery;

@@ -14,6 +14,7 @@ pub mod held_fate;
 pub mod input;
 pub mod job;
 mod packed;
+pub mod place;
 pub(crate) mod read;
 pub mod report;
 mod write;
@@ -74,6 +75,8 @@ pub mod name {
         REPLAY_ID = "redrive-replay-id";
         REPLAYS = "redrive-replays";
         FORCED = "redrive-forced";
+        ORDER_PLACE = "redrive-order-place";
+        SENT_THROUGH = "redrive-sent-through";
         // On the replay lane: the operator who started the replay.
         OPERATOR = "redrive-operator";
         ERRAND = "redrive-errand";

@@ -47,7 +47,8 @@ pub struct Replay {
     pub count: u32,
     /// The record's case number, or `None` if it was resent from the source.
     pub case: Option<u32>,
-    /// Whether to call the handler even if this version or a newer one is applied.
+    /// Whether to call the handler even if this version or a newer one is applied, or the record is
+    /// overtaken.
     pub is_forced: bool,
     /// The operation requested on the replay lane. `None` if the record was read from another lane.
     pub errand: Option<ReplayKind>,
@@ -109,6 +110,8 @@ pub enum ReplayResult {
     Duplicate,
     /// A newer version was applied.
     Stale,
+    /// It was not called, because a later record of its key may have taken effect. Its case is open.
+    Overtaken,
     /// The task's owner rejected it because its case is no longer open or already exists.
     Dropped,
     /// It was imported as a dead letter of this pipeline.
@@ -119,11 +122,12 @@ pub enum ReplayResult {
 
 impl ReplayResult {
     /// All results.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Recovered,
         Self::Failed,
         Self::Duplicate,
         Self::Stale,
+        Self::Overtaken,
         Self::Dropped,
         Self::Imported,
         Self::Waiting,
@@ -136,6 +140,7 @@ impl ReplayResult {
             Self::Failed => "failed",
             Self::Duplicate => "duplicate",
             Self::Stale => "stale",
+            Self::Overtaken => "overtaken",
             Self::Dropped => "dropped",
             Self::Imported => "imported",
             Self::Waiting => "waiting",

@@ -8,6 +8,7 @@ use crate::state::deferred::DeferredSummary;
 use crate::state::job_slots::JobSummary;
 use crate::state::loss::Lost;
 use crate::state::recovery::RecoveryInfo;
+use crate::state::tail::OrderEpoch;
 
 /// The metadata of a task's committed source offset. Text form:
 /// `1 seq=17 by=00000000000000ab of=6`, where the first word is the format.
@@ -29,6 +30,8 @@ pub struct CommitMark {
     pub has_withdrawals: bool,
     /// Whether retries from before the current order settings may still wait.
     pub has_unordered_retries: bool,
+    /// Present if the owner tracks which dead letters are overtaken.
+    pub order_epoch: Option<OrderEpoch>,
     /// The calls that the owner may have made, for crash recovery.
     pub recovery: RecoveryInfo,
     /// Unacknowledged data loss.
@@ -83,6 +86,9 @@ impl fmt::Display for CommitMark {
         if self.has_unordered_retries {
             f.write_str(" unordered")?;
         }
+        if let Some(OrderEpoch(epoch)) = self.order_epoch {
+            write!(f, " order={epoch}")?;
+        }
         if let Some(lost) = self.lost {
             write!(f, " lost={lost}")?;
         }
@@ -133,6 +139,8 @@ impl FromStr for CommitMark {
                 mark.topic = id.parse().ok();
             } else if let Some(count) = word.strip_prefix("held=") {
                 mark.resume = ResumeState::Holding(count.parse().map_err(|_| bad())?);
+            } else if let Some(epoch) = word.strip_prefix("order=") {
+                mark.order_epoch = epoch.parse().ok().map(OrderEpoch);
             } else if let Some(text) = word.strip_prefix("lost=") {
                 mark.lost = Lost::read(text);
             } else if word == "stale" {

@@ -13,6 +13,8 @@ use crate::record::position::Offset;
 use crate::state::commit_mark::ResumeState;
 use crate::state::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::state::put_or_remove;
+use crate::state::repartition::Placed;
+use crate::state::tail::Tail;
 use crate::time::Timestamp;
 
 /// A task's per-key state.
@@ -26,6 +28,10 @@ pub struct Keys {
     pub blockers: BTreeMap<Vec<u8>, Blockers>,
     /// The keys that dead letters have stopped.
     pub stops: BTreeMap<Vec<u8>, Stop>,
+    /// The tail of each key that has one, in any epoch.
+    pub tails: BTreeMap<Vec<u8>, Tail>,
+    /// How the keys were placed when the source last grew.
+    pub placed: Option<Placed>,
     /// The task clock.
     pub clock: Duration,
     /// Whether an earlier owner had a tier that this one does not read, as during the rollout of a
@@ -36,7 +42,7 @@ pub struct Keys {
     /// Present with `version = "offset"`.
     pub offsets: Option<OffsetState>,
     /// Whether repartitioning has moved keys since a task last recorded a position.
-    has_grown: bool,
+    pub has_grown: bool,
     order: OrderPolicy,
     /// Unreadable entries by entry key. A later entry may replace them.
     bad: BTreeMap<Vec<u8>, BadStateEntry>,
@@ -67,6 +73,8 @@ impl Keys {
             held: BTreeMap::new(),
             blockers: BTreeMap::new(),
             stops: BTreeMap::new(),
+            tails: BTreeMap::new(),
+            placed: None,
             clock: Duration::ZERO,
             has_unread_tier: false,
             latest: match &order.mode {
@@ -127,11 +135,13 @@ impl Keys {
                 put_or_remove(&mut self.blockers, key.to_vec(), blockers)
             }
             StateEntry::Stop { key, stop } => put_or_remove(&mut self.stops, key.to_vec(), stop),
+            StateEntry::Tail { key, tail } => put_or_remove(&mut self.tails, key.to_vec(), tail),
             StateEntry::Clock(clock) => {
                 self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
             }
             StateEntry::Placed => {
                 self.has_grown = true;
+                self.placed = value.and_then(Placed::read);
                 if let Some(offsets) = &mut self.offsets {
                     offsets.has_grown = true;
                 }

@@ -362,6 +362,7 @@ impl StateSnapshot {
             Ok(
                 StateEntry::OffsetBase
                 | StateEntry::Forgotten(_)
+                | StateEntry::Tail { .. }
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::JobSlot(_)

@@ -12,8 +12,10 @@ use crate::state::job_slots::StoredJobSlots;
 use crate::state::loss::Lost;
 use crate::state::repartition::PlacementCheck;
 use crate::state::returns::StoredReturns;
+use crate::state::tail::OrderEpoch;
 use crate::state::tier_counts::TierCount;
 use crate::state::{Keys, OffsetState, Pause, Withdrawn};
+use crate::time::Timestamp;
 
 /// A task's offsets and state, as read from Kafka on assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,6 +59,28 @@ pub struct Restored {
     pub inherited_tenant_pauses: BTreeSet<Tenant>,
     /// The tiers whose records the task counts.
     pub tier_counts: BTreeMap<Lane, TierCount>,
+}
+
+impl Restored {
+    /// The epoch in which the task tracks overtaken dead letters. It is a new one unless the last owner
+    /// has tracked them too, and the source's offsets have kept their meaning.
+    pub fn order_epoch(&self, keys: &Keys, now: Timestamp) -> OrderEpoch {
+        let last = self.mark.and_then(|mark| mark.order_epoch);
+        let marked_source = self.mark.and_then(|mark| mark.topic);
+        let source = self.topics.first().copied().flatten();
+        let continues = matches!(self.lanes.first(), Some(LaneStart::Committed(_)))
+            && marked_source
+                .zip(source)
+                .is_none_or(|(old, new)| old == new)
+            && !keys.has_grown;
+        match last {
+            Some(epoch) if continues => epoch,
+            Some(_) | None => {
+                let stored = keys.tails.values().map(|tail| tail.epoch).max();
+                OrderEpoch::after(last.max(stored), now)
+            }
+        }
+    }
 }
 
 /// Whether a new record could overtake a waiting retry of its key, because that retry is older than

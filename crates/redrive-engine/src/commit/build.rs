@@ -86,11 +86,15 @@ impl Committer {
         };
         let mut last_with_records = None;
         let returns_limit = cx.memory.returns_limit() / tasks.len().max(1);
+        let tails_limit = cx.memory.tails_limit() / tasks.len().max(1);
         for partition in partitions {
             let Some(task) = tasks.get_mut(partition) else {
                 continue;
             };
             task.commit.sequence = task.commit.sequence.next();
+            if let Some(tails) = task.order.tails_mut() {
+                tails.set_limit(tails_limit);
+            }
             if matches!(purpose, Purpose::Regular) {
                 expiry::choose_tombstones(task, cx);
                 task.returns
@@ -536,6 +540,7 @@ fn mark_after(
         paused: pause::is_paused_after(&task.control, &task.lanes, counts),
         has_withdrawals: task.control.has_withdrawals(),
         has_unordered_retries: task.source_limit.unordered.is_some(),
+        order_epoch: task.order.tails().map(|tails| tails.epoch),
         lost: loss::lost_after(&task.control, &task.lanes, counts),
         recovery: recovery::info_after(task, counts, cx),
         resume,

@@ -66,6 +66,7 @@ mod offsets;
 mod options;
 mod orphan_check;
 mod out_of_order;
+mod overtaken;
 mod park;
 mod partial_rows;
 mod pause;

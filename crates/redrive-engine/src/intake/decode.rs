@@ -30,7 +30,7 @@ use crate::control::request::{self, ControlResponse};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::{self, Dispatcher};
 use crate::failure;
-use crate::ordering::offsets;
+use crate::ordering::{offsets, source_index};
 use crate::state::control::cases::StagedCases;
 use crate::state::control::withdrawal::WithdrawalState;
 use crate::state::ordering::KeyOrder;
@@ -289,7 +289,8 @@ pub(super) fn decode_source(
 ) -> Admission {
     let decoded = fields_in(&found.decoding);
     let (mut envelope, defect) = ingest::envelope(record, decoded, position, cx.policy);
-    offsets::on_source_record(keys, &mut envelope, cx);
+    offsets::on_source_record(keys, &mut envelope);
+    source_index::on_source_record(keys, &envelope, cx.policy);
     let poison = |mut envelope: Envelope, reason, detail| {
         if let Some(id) = cx.policy.default_id.of(&envelope) {
             envelope.identity.event_id = Some(id);

@@ -24,6 +24,7 @@ use crate::delivery::{DeliveryStage, Disposition};
 use crate::failure;
 use crate::ordering::offsets::{self, ReplayOrder};
 use crate::ordering::strict;
+use crate::ordering::tail::{self, Search};
 use crate::ordering::write_ahead::{self, ReplayWait};
 use crate::state::control::cases::{Reservation, StagedCases};
 use crate::state::ordering::KeyOrder;
@@ -47,6 +48,7 @@ pub(super) fn decode(
         Err(bad) => return bad_control_header(Lane::Replay, record, replay_position, &bad, cx),
     };
     let mut order = ReplayOrder::Guarded;
+    let mut search = Search::Ended;
     let mut follows = None;
     if matches!(kind, ReplayKind::Replay | ReplayKind::Edit) {
         envelope.order_key = order_key_in(&record.decoded);
@@ -54,7 +56,9 @@ pub(super) fn decode(
         if cx.policy.partial_rows {
             Completeness::in_decoding(&record.decoded).set(&mut envelope);
         }
-        order = offsets::order_replay(task, &mut envelope, &kind, SourcePlace::of(&record), cx);
+        let on_mirror = SourcePlace::of(&record);
+        order = offsets::order_replay(task, &mut envelope, &kind, on_mirror, cx);
+        search = tail::search(task, &envelope, on_mirror, cx);
         follows = write_ahead::replay_wait(task, &envelope, record.fields(), cx);
         let must_wait = match follows {
             Some(ReplayWait::Unread) => true,
@@ -62,7 +66,7 @@ pub(super) fn decode(
             Some(ReplayWait::Deferred) => has_unsettled_replay(task, &envelope, cx),
             None => false,
         };
-        if order == ReplayOrder::Undecided || must_wait {
+        if order == ReplayOrder::Undecided || search == Search::Undecided || must_wait {
             return Admission::poll_again(record);
         }
     }
@@ -91,6 +95,9 @@ pub(super) fn decode(
         }
     }
 
+    if let Search::Clear(offset) = search {
+        tail::register(task, &mut envelope, offset, cx);
+    }
     let inspection = Inspection::take(task, Lane::Replay, &mut record);
     match kind {
         ReplayKind::Import => import(envelope, cx),

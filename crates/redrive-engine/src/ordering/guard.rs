@@ -25,7 +25,7 @@ use redrive_core::state::{Attempts, EarlierFailure};
 use redrive_core::worker::event::{Dropped, Part};
 
 use super::tombstone::{self, InferredVersion};
-use super::{strict, write_ahead};
+use super::{strict, tail, write_ahead};
 use crate::context::Context;
 use crate::deferral::Deferral;
 use crate::delivery::{
@@ -159,6 +159,7 @@ pub(super) fn evaluate(
         super::settle(task, Completion { id, pending, fate }, dispatcher, cx);
         return Evaluation::PassKeyOn;
     }
+    tail::on_admitted(store, key, id.partition, &pending.envelope, cx.policy);
     entry.stage = DeliveryStage::Queued(pending);
     Evaluation::Dispatch
 }
@@ -371,6 +372,9 @@ fn decide(
     newest: Option<Entry>,
     cx: &Context<'_>,
 ) -> Decision {
+    if !pending.is_filtered && tail::is_overtaken(store, key, &pending.envelope) {
+        return settle_as(Disposition::Drop(Dropped::Overtaken));
+    }
     if cx.policy.order.is_strict() {
         return match pending.read_from.held_position() {
             _ if strict::is_head(store, key, lane, pending) => Decision::Admit(None),

@@ -38,13 +38,9 @@ pub(crate) enum ReplayOrder {
 }
 
 /// Gives a source record its version.
-pub(crate) fn on_source_record(keys: &mut KeyOrder, envelope: &mut Envelope, cx: &Context<'_>) {
-    let Some(offsets) = keys.store.as_mut().and_then(|store| store.offsets.as_mut()) else {
-        return;
-    };
-    envelope.version = Some(offsets.version(input::offset(envelope)));
-    if let Some(index) = &mut offsets.index {
-        index.on_source_record(envelope, &cx.policy.order);
+pub(crate) fn on_source_record(keys: &KeyOrder, envelope: &mut Envelope) {
+    if let Some(offsets) = keys.store.as_ref().and_then(|store| store.offsets.as_ref()) {
+        envelope.version = Some(offsets.version(input::offset(envelope)));
     }
 }
 

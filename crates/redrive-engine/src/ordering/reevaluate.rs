@@ -8,7 +8,7 @@ use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::state::guard::{Entry, KeyHash};
 
-use super::{guard, strict, write_ahead};
+use super::{guard, strict, tail, write_ahead};
 use crate::context::Context;
 use crate::deferral::digest;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, Effect, LaneOffset, Settled};
@@ -60,6 +60,10 @@ pub(crate) fn on_dead_lettered(
         store.held.cancel_hold(key, position);
     }
     settled.dead_predecessor = dead_predecessor(settled);
+    let last = store.staged.get(&key).map(|staged| staged.at);
+    let is_followed =
+        task.order.active_keys.contains_key(&key) || last != Some((id.lane, id.offset));
+    tail::on_refused(store, settled, before, is_followed, cx);
     let envelope = Arc::clone(&settled.envelope);
     let lane = settled.read_from.acts_as(id.lane);
     write_ahead::on_refused(store, &task.lanes, key, lane, &envelope, effect, policy);

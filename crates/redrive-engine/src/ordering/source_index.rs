@@ -37,6 +37,53 @@ pub(super) fn rank(
     offset: Offset,
     cx: &mut Context<'_>,
 ) -> Option<SourceRank> {
+    let last = last_of_key(task, envelope, offset, cx)?;
+    let rank = rank_against(last, envelope, offset);
+    Some(if has_case(envelope) && cx.policy.partial_rows {
+        rank.among_partial_rows(Completeness::of(envelope))
+    } else {
+        rank
+    })
+}
+
+/// Whether the records of a key end with the record at `offset`, or with the later one at `through`.
+/// Returns `None` until the scans have ended. Both must be committed.
+pub(super) fn ends_at(
+    task: &mut Task,
+    envelope: &Envelope,
+    offset: Offset,
+    through: Offset,
+    cx: &mut Context<'_>,
+) -> Option<bool> {
+    let last = last_of_key(task, envelope, offset, cx)?;
+    Some(if through > offset {
+        last.is_some_and(|last| last.offset == through)
+    } else {
+        rank_against(last, envelope, offset) == SourceRank::Last
+    })
+}
+
+fn rank_against(last: Option<LastRecord>, envelope: &Envelope, offset: Offset) -> SourceRank {
+    let own = LastRecord {
+        offset,
+        ..envelope.into()
+    };
+    SourceRank::of(own, last, has_case(envelope))
+}
+
+fn has_case(envelope: &Envelope) -> bool {
+    let replay = envelope.life.replay.as_ref();
+    replay.is_some_and(|replay| replay.case.is_some())
+}
+
+/// The last source record of a key from `offset` on, if it has one. Returns `None` until the scans have
+/// ended.
+fn last_of_key(
+    task: &mut Task,
+    envelope: &Envelope,
+    offset: Offset,
+    cx: &mut Context<'_>,
+) -> Option<Option<LastRecord>> {
     let end = read_end(task.lane(Lane::Source)?);
     let hasher = task.order.hasher();
     match slot(&mut task.order)? {
@@ -44,21 +91,7 @@ pub(super) fn rank(
         Some(index) if index.section.contains(&offset) => {
             index.used_at = cx.now.mono;
             let key = hasher.hash(cx.policy.order.key_of(envelope)?);
-            let has_case = envelope
-                .life
-                .replay
-                .as_ref()
-                .is_some_and(|replay| replay.case.is_some());
-            let own = LastRecord {
-                offset,
-                ..envelope.into()
-            };
-            let rank = SourceRank::of(own, index.last.get(&key).copied(), has_case);
-            Some(if has_case && cx.policy.partial_rows {
-                rank.among_partial_rows(Completeness::of(envelope))
-            } else {
-                rank
-            })
+            Some(index.last.get(&key).copied())
         }
         slot @ (Some(_) | None) => {
             *slot = Some(SourceIndex {
@@ -81,11 +114,17 @@ pub(super) fn rank(
 /// removed tombstone from that of a transaction marker.
 pub(super) fn may_miss_tombstone(keys: &KeyOrder, last: Offset, policy: &Policy) -> bool {
     let store = keys.store.as_deref();
-    let index = store.and_then(|store| store.offsets.as_ref()?.index.as_ref());
+    let index = store.and_then(|store| store.source_index.as_ref());
     // An input topic is never compacted.
     policy.sources.is_none()
         && policy.order.key == OrderKey::Partition
         && index.is_some_and(|index| last.next() < index.unscanned.end)
+}
+
+pub(crate) fn on_source_record(keys: &mut KeyOrder, envelope: &Envelope, policy: &Policy) {
+    if let Some(Some(index)) = slot(keys) {
+        index.on_source_record(envelope, &policy.order);
+    }
 }
 
 pub(crate) fn on_scanned(task: &mut Task, scan: SourceScan, cx: &mut Context<'_>) -> Option<()> {
@@ -143,5 +182,5 @@ fn read_end(source: &LaneState) -> Offset {
 }
 
 fn slot(keys: &mut KeyOrder) -> Option<&mut Option<SourceIndex>> {
-    Some(&mut keys.store.as_deref_mut()?.offsets.as_mut()?.index)
+    Some(&mut keys.store.as_deref_mut()?.source_index)
 }

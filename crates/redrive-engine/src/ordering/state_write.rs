@@ -18,12 +18,14 @@ use redrive_core::time::{Now, Timestamp};
 use redrive_core::worker::event::{Part, Write};
 use redrive_core::worker::invariant::{Breach, Invariant};
 
+use super::tail;
 use crate::context::Context;
 use crate::delivery::{Arrival, Effect, Settled};
 use crate::lane::{self, LaneState};
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
 use crate::state::ordering::held::HeldRecords;
+use crate::state::ordering::tails::Tails;
 use crate::task::Task;
 use crate::tasks::Tasks;
 use crate::write;
@@ -36,7 +38,7 @@ pub(crate) struct KeyWrites {
     saves_base: bool,
     /// How many blocker entries it corrects after an orphan check.
     corrections: usize,
-    /// Whether it takes the changes of the attempted versions.
+    /// Whether it takes the changes of the attempted versions and the tails.
     saves_attempts: bool,
     /// Whether a call waits for one of those.
     is_awaited: bool,
@@ -60,7 +62,9 @@ impl KeyWrites {
             saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),
             is_awaited: saves_attempts
                 && !store.waiting.is_empty()
-                && (store.attempts.has_changes() || task.order.has_new_base()),
+                && (store.attempts.has_changes()
+                    || task.order.has_new_base()
+                    || store.tails.as_ref().is_some_and(Tails::has_awaited_changes)),
             // While a gap depends on the clock, every commit of records saves it.
             saves_clock: store.needs_clock_save
                 || takes_records && store.held.gaps.first_due().is_some(),
@@ -171,6 +175,9 @@ pub(crate) fn on_commit_planned(
         }
     }
     store.attempts.begin(counts.iter().sum());
+    if let Some(tails) = &mut store.tails {
+        tails.begin();
+    }
 }
 
 /// Adds the blockers of each key as they are after a transaction that takes these records.
@@ -221,7 +228,7 @@ pub(crate) fn write_blockers(
     }
 }
 
-/// The gap clock, the offset base, the attempted versions and the tombstones of expired keys.
+/// The gap clock, the offset base, the attempted versions, the tails and the tombstones of expired keys.
 pub(crate) fn task_entries(keys: &KeyOrder, plan: KeyWrites, now: Now) -> Vec<KeyValue> {
     let mut entries = Vec::new();
     let Some(store) = keys.store.as_deref() else {
@@ -240,6 +247,7 @@ pub(crate) fn task_entries(keys: &KeyOrder, plan: KeyWrites, now: Now) -> Vec<Ke
         }
     }
     entries.extend(store.attempts.entries(now.wall));
+    entries.extend(store.tails.iter().flat_map(Tails::entries));
     if let Some(offsets) = store.offsets.as_ref()
         && keys.has_tombstones()
     {
@@ -297,6 +305,12 @@ pub(crate) fn on_committed(
                 id: Invariant::VERSION_NEVER_DECREASES,
                 detail,
             });
+        }
+    }
+    if let Some(tails) = &mut store.tails {
+        tails.on_committed();
+        for settled in &committed {
+            tail::on_committed(tails, settled);
         }
     }
     store.held.remove_outdated(plan.corrections);

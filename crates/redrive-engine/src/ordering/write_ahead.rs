@@ -6,6 +6,7 @@
 //!
 //! - its version as the [attempted version](crate::state::ordering::attempts), under `guard =
 //! "latest"`;
+//! - itself as the floor of its key's [tail](super::tail), if it follows a dead letter;
 //! - the raised base of the versions after a rewind, under `version = "offset"`;
 //! - the retry, replay or dead letter before it, where records are held;
 //! - a dead letter of the guard before it. If Kafka deletes the uncommitted record that it was compared
@@ -86,6 +87,9 @@ pub(super) fn on_yielded(task: &mut Task, key: KeyHash, id: DeliveryId, order: &
         return;
     };
     store.waiting.reordered.push((id.lane, id.offset));
+    if let Some(tails) = &mut store.tails {
+        tails.withdraw(key);
+    }
     if let Some(record) = unapplied(store, key, lane, &envelope, order) {
         store.attempts.revert_version(record);
     }
@@ -320,6 +324,10 @@ pub(super) fn dispatch(
                 |at: &LaneOffset| store.waiting.reordered.is_empty() || task.is_committable(*at);
             store.attempts.awaits_commit(key)
                 || store
+                    .tails
+                    .as_ref()
+                    .is_some_and(|tails| tails.awaits_commit(key))
+                || store
                     .offsets
                     .as_ref()
                     .is_some_and(OffsetVersions::awaits_commit)
@@ -361,21 +369,20 @@ pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, policy: &Policy
         return false;
     };
     let hash = store.applied.hash(key);
+    // An expedited retry has had its turn.
+    let life = &envelope.life;
+    let is_new_replay = life.replay.is_some() && life.executions == 0 && !is_forced(envelope);
     let must_follow = match &order.mode {
-        OrderMode::None | OrderMode::Key => false,
+        OrderMode::None => false,
         // Only the head is older than they are.
         OrderMode::Strict => !store.stops.is_replayed_by(hash, envelope),
         // An earlier record would be stale if the replay started the sequence.
         OrderMode::Contiguous(rules) => {
             matches!(rules.first, First::Any) && store.newest_version(hash).is_none()
         }
-        // Its success would store no version, so the earlier records would be handled after it. An
-        // expedited retry has had its turn.
-        OrderMode::Latest(_) => {
-            let life = &envelope.life;
-            let is_new_replay = life.replay.is_some() && life.executions == 0;
-            store.offsets.is_some() && is_new_replay && !is_forced(envelope)
-        }
+        // Its success would store no version, so the earlier records would be handled after it.
+        OrderMode::Key => is_new_replay,
+        OrderMode::Latest(_) => store.offsets.is_some() && is_new_replay,
     };
     must_follow
         && !task.order.is_blocker(envelope, order)

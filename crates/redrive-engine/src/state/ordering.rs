@@ -17,6 +17,7 @@ use redrive_core::worker::status::KeyStatus;
 
 use self::offsets::OffsetVersions;
 use self::store::KeyStore;
+use self::tails::Tails;
 use crate::delivery::{LaneOffset, Settled};
 use crate::output::SourceWait;
 
@@ -28,6 +29,7 @@ pub(crate) mod offsets;
 pub(crate) mod source_index;
 pub(crate) mod stops;
 pub(crate) mod store;
+pub(crate) mod tails;
 pub(crate) mod waiting;
 
 /// The order of keys in one task.
@@ -72,10 +74,23 @@ impl KeyOrder {
                 earlier: EarlierBases::resume(found, state, &policy.source, base, first_deferred),
                 is_saved: state.stored == Some(base),
                 forgotten: state.forgotten,
-                index: None,
             }
         });
-        self.store = Some(Box::new(KeyStore::new(keys, offsets, policy, self.seed)));
+        let tails = policy.order.stops_overtaken_replays().then(|| {
+            let epoch = found.order_epoch(&keys, now);
+            let stored = std::mem::take(&mut keys.tails);
+            Tails::new(epoch, stored, |name| keys.versions.hash(name))
+        });
+        let store = KeyStore::new(keys, offsets, tails, policy, self.seed);
+        self.store = Some(Box::new(store));
+    }
+
+    pub(crate) fn tails(&self) -> Option<&Tails> {
+        self.store.as_ref()?.tails.as_ref()
+    }
+
+    pub(crate) fn tails_mut(&mut self) -> Option<&mut Tails> {
+        self.store.as_mut()?.tails.as_mut()
     }
 
     /// Whether offsets have a base that the state topic does not have yet.
@@ -254,6 +269,9 @@ impl KeyOrder {
     pub(crate) fn on_commit_aborted(&mut self) {
         if let Some(store) = &mut self.store {
             store.attempts.on_aborted();
+        }
+        if let Some(tails) = self.tails_mut() {
+            tails.on_aborted();
         }
     }
 

@@ -191,6 +191,7 @@ impl Entries {
                     | StateEntry::Late(_)
                     | StateEntry::OffsetBase
                     | StateEntry::Forgotten(_)
+                    | StateEntry::Tail { .. }
                     | StateEntry::VersionPrecision
                     | StateEntry::Unknown,
                 ),

@@ -287,6 +287,7 @@ pub fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'
             | StateEntry::Late(_)
             | StateEntry::OffsetBase
             | StateEntry::Forgotten(_)
+            | StateEntry::Tail { .. }
             | StateEntry::Finished(_)
             | StateEntry::VersionPrecision
             | StateEntry::JobSlot(_)

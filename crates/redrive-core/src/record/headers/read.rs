@@ -10,6 +10,7 @@ use super::copy::replay;
 use super::first_origin::FirstOrigin;
 use super::held_fate::HeldFate;
 use super::input::InputCopy;
+use super::place::{Place, stored_sent_through};
 use super::{PREFIX, expiry, is_foreign, job, name};
 use crate::record::class::{Class, Reason};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
@@ -198,6 +199,8 @@ fn read(
         first_origin: FirstOrigin::stored(&control)?,
         copy: InputCopy::stored(&control)?,
         held_fate: HeldFate::stored(&control)?.map(Box::new),
+        place: Place::stored(&control)?,
+        sent_through: stored_sent_through(&control)?,
         ..Facts::default()
     };
     Ok(Envelope {

@@ -3,6 +3,7 @@
 use super::first_origin::FirstOrigin;
 use super::held_fate::{HELD_FATE, HeldFate};
 use super::input::{InputCopy, POSITION};
+use super::place::{Place, sent_through};
 use super::{LONGEST_DETAIL, Packed, Packer, Payload, expiry, is_foreign, job, name};
 use crate::record::Header;
 use crate::record::class::{Class, Reason, Verdict};
@@ -111,6 +112,9 @@ impl Packer {
         if let Some(version) = envelope.version {
             self.text(&name::VERSION, version);
         }
+        if let Some(place) = Place::of(envelope) {
+            self.text(&name::ORDER_PLACE, place);
+        }
         if let Some(id) = envelope.schema_id {
             self.number(&name::SCHEMA_ID, id);
         }
@@ -164,6 +168,9 @@ impl Packer {
             });
             if replay.is_forced {
                 self.add(&name::FORCED, "true");
+            }
+            if let Some(through) = sent_through(envelope) {
+                self.number(&name::SENT_THROUGH, through.0);
             }
             if expiry::is_exempt(envelope) {
                 self.add(&expiry::IGNORE_EXPIRY, "true");

@@ -87,6 +87,7 @@ impl TaskPlan {
             | StateEntry::Held { .. }
             | StateEntry::Blockers { .. }
             | StateEntry::Stop { .. }
+            | StateEntry::Tail { .. }
             | StateEntry::Late(_)
             | StateEntry::Finished(_)
             | StateEntry::JobSlot(_)

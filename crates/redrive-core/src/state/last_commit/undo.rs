@@ -202,6 +202,8 @@ impl Undo {
             writer: WriterId(0),
             sequence: Sequence(previous.sequence.0.saturating_add(1)),
             has_withdrawals: previous.has_withdrawals || self.has_withdrawals,
+            // The torn commit may have announced calls that overtake dead letters.
+            order_epoch: None,
             ..previous
         };
         let previous = previous.to_string();

@@ -25,7 +25,7 @@ impl Partitioner {
     }
 
     /// Whether it can have put a record with this key into partition `on`.
-    pub(crate) fn explains(self, key: &[u8], on: Partition, partitions: NonZeroU32) -> bool {
+    pub fn explains(self, key: &[u8], on: Partition, partitions: NonZeroU32) -> bool {
         self.place(key, partitions)
             .is_none_or(|placed| placed == on)
     }

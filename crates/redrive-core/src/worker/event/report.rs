@@ -125,11 +125,18 @@ pub enum Dropped {
     /// An operator removed it from its tier, or it is a replay copy whose case is no longer being
     /// replayed.
     Withdrawn,
+    /// It is a replay, and a later record of its key may have taken effect. Its case stays open.
+    Overtaken,
 }
 
 impl Dropped {
     /// Every reason.
-    pub const ALL: [Self; 3] = [Self::Duplicate, Self::Stale, Self::Withdrawn];
+    pub const ALL: [Self; 4] = [
+        Self::Duplicate,
+        Self::Stale,
+        Self::Withdrawn,
+        Self::Overtaken,
+    ];
 
     /// Returns the name used in logs and metrics.
     pub const fn as_str(self) -> &'static str {
@@ -137,6 +144,7 @@ impl Dropped {
             Self::Duplicate => "duplicate",
             Self::Stale => "stale",
             Self::Withdrawn => "withdrawn",
+            Self::Overtaken => "overtaken",
         }
     }
 }

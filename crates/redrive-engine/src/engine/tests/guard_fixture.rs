@@ -133,6 +133,9 @@ pub(super) struct GuardFixture {
     /// Whether the next owner finds offsets that a tool has set.
     pub(super) is_reset: bool,
     pub(super) case_floor: Option<redrive_core::operator::case::CaseFloor>,
+    /// The mark that the next owner finds, and the last one that was committed.
+    pub(super) found_mark: Option<CommitMark>,
+    pub(super) last_mark: Option<CommitMark>,
     /// The number of servers in the next owner's routes.
     pub(super) servers: usize,
     pub(super) worker: Worker,
@@ -155,6 +158,8 @@ pub(super) struct GuardFixture {
     /// The committed writes to the output and to the dead letter topic.
     pub(super) outputs: Vec<Write>,
     pub(super) letters: Vec<Write>,
+    /// The committed writes to the cases topic.
+    pub(super) case_writes: Vec<Write>,
     /// The retries in the tier, by source offset.
     pub(super) copies: BTreeMap<String, Record>,
 }
@@ -167,6 +172,8 @@ impl GuardFixture {
             policy,
             is_reset: false,
             case_floor: None,
+            found_mark: None,
+            last_mark: None,
             servers: 1,
             worker,
             state: Vec::new(),
@@ -181,6 +188,7 @@ impl GuardFixture {
             copies: BTreeMap::new(),
             outputs: Vec::new(),
             letters: Vec::new(),
+            case_writes: Vec::new(),
         };
         fixture.reassign();
         fixture
@@ -218,7 +226,7 @@ impl GuardFixture {
         finished.lanes.insert(Lane::Source, self.finished.clone());
         Restored {
             finished,
-            mark: None,
+            mark: self.found_mark,
             initial_partitions: InitialPartitionCount(1),
             lanes,
             topics: Vec::new(),
@@ -490,6 +498,7 @@ impl GuardFixture {
                 Target::State => self.state.push(write.clone()),
                 Target::Output => self.outputs.push(write.clone()),
                 Target::DeadLetter => self.letters.push(write.clone()),
+                Target::Cases => self.case_writes.push(write.clone()),
                 Target::Tier(_) => {
                     let origin = header(&write.headers, "redrive-origin-offset").unwrap();
                     self.copies.insert(origin, as_record(write, 0));
@@ -497,6 +506,7 @@ impl GuardFixture {
                 _ => {}
             }
         }
+        self.last_mark = Some(transaction.tasks[0].mark);
         self.offsets
             .extend(transaction.tasks[0].offsets.iter().copied());
         self.drain_reports();

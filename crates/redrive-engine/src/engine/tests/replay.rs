@@ -19,6 +19,7 @@ pub(super) fn copy_of(letter: &Write, replay: &str, more: &[(&str, &str)]) -> Re
         "event-id",
         "operation-id",
         "version",
+        "order-place",
         "case",
         "class",
         "reason",

@@ -5,7 +5,6 @@ use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::guard::{KeyHash, Version};
 use redrive_core::state::{Attempts, EarlierBases, Forgotten, OffsetBase};
 
-use super::source_index::SourceIndex;
 use super::store::KeyStore;
 
 #[derive(Debug)]
@@ -17,7 +16,6 @@ pub(crate) struct OffsetVersions {
     pub(crate) is_saved: bool,
     /// Includes the tombstones of the open transaction.
     pub(crate) forgotten: Forgotten,
-    pub(crate) index: Option<SourceIndex>,
 }
 
 impl OffsetVersions {

@@ -7,6 +7,7 @@ use hashbrown::hash_map::Entry as MapEntry;
 use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
+use redrive_core::state::repartition::Placed;
 use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, applied_key};
 use redrive_core::time::Monotonic;
 
@@ -15,7 +16,9 @@ use super::clock::GapClock;
 use super::expiry::ExpiryPass;
 use super::held::{HeldRecords, KeyState};
 use super::offsets::{OffsetVersions, is_current};
+use super::source_index::SourceIndex;
 use super::stops::Stops;
+use super::tails::Tails;
 use super::waiting::WaitingCalls;
 use crate::delivery::{Disposition, Effect, LaneOffset, Settled};
 
@@ -27,6 +30,12 @@ pub(crate) struct KeyStore {
     pub(crate) applied: Box<VersionTable>,
     /// Present if versions are offsets.
     pub(crate) offsets: Option<OffsetVersions>,
+    /// Present if overtaken replays are stopped.
+    pub(crate) tails: Option<Tails>,
+    /// Present while replays are searched for in the source.
+    pub(crate) source_index: Option<SourceIndex>,
+    /// How the keys were placed when the source last grew.
+    pub(crate) placed: Option<Placed>,
     /// The keys that have a settled, uncommitted record.
     pub(crate) staged: HashMap<KeyHash, Staged, FixedState>,
     /// Empty unless the guard is `latest`.
@@ -81,6 +90,7 @@ impl KeyStore {
     pub(crate) fn new(
         keys: Keys,
         offsets: Option<OffsetVersions>,
+        tails: Option<Tails>,
         policy: &Policy,
         seed: u64,
     ) -> Self {
@@ -94,6 +104,7 @@ impl KeyStore {
             clock,
             has_unread_tier,
             latest,
+            placed,
             ..
         } = keys;
         let latest = latest.unwrap_or_default();
@@ -120,6 +131,9 @@ impl KeyStore {
             mode,
             applied: Box::new(versions),
             offsets,
+            tails,
+            source_index: None,
+            placed,
             staged: HashMap::with_hasher(FixedState::with_seed(seed)),
             attempts: AttemptedVersions::new(
                 latest.attempts,

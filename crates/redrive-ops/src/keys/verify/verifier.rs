@@ -242,6 +242,7 @@ impl StateVerifier {
                 | StateEntry::Late(_)
                 | StateEntry::OffsetBase
                 | StateEntry::Forgotten(_)
+                | StateEntry::Tail { .. }
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::JobSlot(_)

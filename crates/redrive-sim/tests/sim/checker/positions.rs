@@ -36,6 +36,7 @@ impl Checker {
                         | StateEntry::Return(_)
                         | StateEntry::JobSlot(_)
                         | StateEntry::Forgotten(_)
+                        | StateEntry::Tail { .. }
                         | StateEntry::Held { .. }
                         | StateEntry::Blockers { .. }
                         | StateEntry::Stop { .. }
