@@ -303,7 +303,7 @@ fn changes_key(write: &Write) -> bool {
     write.key.as_deref().and_then(GuardKey::read).is_some()
         || matches!(
             StateEntry::read(write.key.as_deref(), write.value.as_deref()),
-            Ok(StateEntry::Applied { applied: None, .. })
+            Ok(StateEntry::Applied { applied: None, .. } | StateEntry::Tail { .. })
         )
 }
 

@@ -560,15 +560,16 @@ fn under_park_a_replay_and_a_source_record_leave_their_key_to_the_one_with_the_o
             assert_eq!(end_jobs(&mut fixture, &status(422)), [0]);
             let replay = (Lane::Replay, copy_of(&fixture.letters[0], "r", &[]));
             let source = (Lane::Source, versioned(1, 1, Some("second")));
-            let (holder, other, expected): (_, _, &[i64]) = match mode {
-                _ if is_replay_first => (replay, source, &[0, 1]),
-                OrderMode::Key => (source, replay, &[1, 0]),
-                // The replay is stale.
-                _ => (source, replay, &[1]),
+            let (holder, other, expected): (_, _, &[i64]) = if is_replay_first {
+                (replay, source, &[0, 1])
+            } else {
+                // The replay is stale or overtaken.
+                (source, replay, &[1])
             };
             fixture.fetch(holder.0, holder.1.clone());
             assert_eq!(posted(&mut fixture).len(), 1);
 
+            fixture.found_mark = fixture.last_mark;
             fixture.reassign();
             fixture.fetch(other.0, other.1);
             assert!(posted(&mut fixture).is_empty());

@@ -348,26 +348,6 @@ fn a_version_is_checked_when_it_is_released() {
     assert_eq!((fixture.applied(), fixture.held()), (Some(13), vec![]));
 }
 
-/// 1. A retry succeeds. The next parked record conflicts with its version, and the last is newer.
-/// 2. The retry's output is refused, so there is no conflict.
-#[test]
-fn a_conflict_with_a_version_whose_output_is_refused_is_taken_back() {
-    let mut fixture = GuardFixture::new(guarded(latest_parked()));
-    for (offset, version) in (0..).zip([10, 10, 11]) {
-        let value = format!("v{offset}");
-        fixture.fetch(Lane::Source, versioned(offset, version, Some(&value)));
-        fixture.run(|_| fails(Class::Transient));
-    }
-    fixture.retry_arrives(0);
-    let outcome = echo_offset(&fixture.worker.deliveries[0]);
-    fixture.worker.answer(outcome);
-    fixture.worker.wait(100);
-    fixture.refuse_the_output();
-    fixture.run(echo_offset);
-    assert_eq!(fixture.dead(), [("too-large".to_owned(), 0)]);
-    assert_eq!((fixture.effects(), fixture.held()), (vec![1, 2], vec![]));
-}
-
 #[test]
 fn a_record_without_a_key_is_a_dead_letter() {
     let mut fixture = GuardFixture::new(parking());

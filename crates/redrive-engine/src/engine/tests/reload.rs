@@ -4,8 +4,8 @@ use super::guard_fixture::{GuardFixture, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::*;
 
-/// The size of a record in these tests.
-const WEIGHT: usize = 514;
+/// The size of a record in these tests, with its place.
+const WEIGHT: usize = 594;
 
 /// The record at offset 0 waits in the tier, and this many of the records behind it fit into
 /// memory.

@@ -9,6 +9,7 @@ use super::tenants::task;
 use super::*;
 use redrive_core::config::policy::{Latest, VersionSource};
 use redrive_core::config::tenant::Tenant;
+use redrive_core::record::headers::name;
 use redrive_core::state::deferred::LoadFrom;
 
 fn with_tenants(policy: Policy) -> GuardFixture {
@@ -38,6 +39,16 @@ fn with_dead_letter_at_7() -> GuardFixture {
     fixture.fetch(Lane::Source, versioned(7, 7, Some("later")));
     fixture.run(|_| fails(Class::Permanent));
     fixture
+}
+
+/// The resend of version 2 from offset 7, which needs no search of the source.
+fn forced_resend() -> Record {
+    let mut resend = as_resend(versioned(0, 2, Some("x")), "7");
+    resend.headers.push(Header {
+        name: name::FORCED,
+        value: Some("true".into()),
+    });
+    resend
 }
 
 fn pause(fixture: &mut GuardFixture) {
@@ -105,7 +116,7 @@ fn a_replay_follows_an_earlier_record_that_a_new_owner_has_not_read_again() {
         let mut fixture = with_tenants(policy);
         reassign_with_hole(&mut fixture);
         let unread = versioned(5, 1, Some("unread"));
-        fixture.fetch(Lane::Replay, as_resend(versioned(0, 2, Some("x")), "7"));
+        fixture.fetch(Lane::Replay, forced_resend());
         run_deferred(&mut fixture, &unread);
         fixture.fetch(Lane::Source, unread.clone());
         run_deferred(&mut fixture, &unread);
@@ -193,7 +204,7 @@ fn a_full_deferred_list_does_not_pause_the_source_before_the_record_that_a_repla
         }
         reassign_with_hole(&mut fixture);
         let unread = versioned(5, 1, Some("unread"));
-        fixture.fetch(Lane::Replay, as_resend(versioned(0, 2, Some("x")), "7"));
+        fixture.fetch(Lane::Replay, forced_resend());
         run_deferred(&mut fixture, &unread);
         // Another task fills the list.
         let memory = &mut fixture.worker.engine.shared.memory;
@@ -212,7 +223,7 @@ fn a_stored_replay_that_is_deferred_again_after_a_call_is_not_taken_for_a_lost_r
     let mut fixture = with_tenants(policy);
     reassign_with_hole(&mut fixture);
     let unread = versioned(5, 1, Some("unread"));
-    fixture.fetch(Lane::Replay, as_resend(versioned(0, 2, Some("x")), "7"));
+    fixture.fetch(Lane::Replay, forced_resend());
     fixture.fetch(Lane::Source, unread.clone());
     fixture.run(echo);
     while fixture.worker.deliveries.is_empty() {
