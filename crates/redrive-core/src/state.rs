@@ -25,6 +25,7 @@ pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
 
 pub(crate) mod case_floor;
 pub mod commit_mark;
+pub mod compact;
 pub mod deferred;
 pub mod expiry;
 pub mod failover;

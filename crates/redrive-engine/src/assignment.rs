@@ -14,7 +14,7 @@ use crate::commit::{Committer, checkpoint};
 use crate::context::Context;
 use crate::dispatch::{Dispatcher, recovery};
 use crate::lane::LaneState;
-use crate::ordering::{gap, release};
+use crate::ordering::{gap, limits};
 use crate::outbox::Timer;
 use crate::output::Output;
 use crate::task::{Task, TaskPhase, WindDown};
@@ -291,7 +291,7 @@ impl Assignment {
         self.dispatcher.remove_task(&mut task, cx.now.mono);
         self.committer.remove_task(partition);
         cx.outbox.remove_task(task.id());
-        release::wake_full_tasks(&self.tasks, cx);
+        limits::on_removed(&task, &self.tasks, cx);
         cx.commit_queue.remove_task(partition);
         cx.commit_queue.recount(&self.tasks);
     }

@@ -258,6 +258,11 @@ impl Deferral {
             .count_from(KeyDigest::of(key), Section::Front.start())
     }
 
+    /// Whether any key has a deferred record.
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     /// Whether such a record is in this section.
     pub(crate) fn has_key_in(&self, key: &[u8], section: Section) -> bool {
         let end = match section {

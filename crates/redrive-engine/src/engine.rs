@@ -25,7 +25,7 @@ use crate::dispatch::{Dispatcher, job_slots};
 use crate::input::Input;
 use crate::lane::LaneTopicState;
 use crate::memory::MemoryBudget;
-use crate::ordering::{expiry, gap, orphan_check, release};
+use crate::ordering::{expiry, gap, limits, orphan_check, release};
 use crate::outbox::{Outbox, Timer};
 use crate::output::Output;
 use crate::tasks::Tasks;
@@ -400,8 +400,7 @@ fn advance(assignment: &mut Assignment, cx: &mut Context<'_>) {
 
 /// Admits the records that a changed task has room for, and updates its place in the scheduler.
 fn advance_task(assignment: &mut Assignment, partition: Partition, cx: &mut Context<'_>) {
-    release::enforce_limits(&mut assignment.tasks, cx);
-    let held_bytes = release::bytes_per_task(&assignment.tasks, cx);
+    let held_bytes = limits::enforce(&mut assignment.tasks, partition, cx);
     if let Some(task) = assignment.tasks.get_mut(partition) {
         let staged = assignment.committer.staged_cases(partition);
         intake::admit(task, staged, held_bytes, &mut assignment.dispatcher, cx);

@@ -1,5 +1,5 @@
-//! Keeps the admitted records of a worker, with their results, within its share of the memory
-//! budget. The runtime limits the size of each read.
+//! Keeps the admitted records of a worker, with their results, and its waiting keys within its share
+//! of the memory budget. The runtime limits the size of each read.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,44 @@ pub(crate) struct MemoryBudget {
     admitted: usize,
     /// The lists of deferred records. They have their own limit.
     deferred: usize,
-    /// The index of the records that `guard = "strict"` holds, which shares that limit.
-    held_index: usize,
+    /// The blocked and stopped keys of all tasks. They share a larger limit with those lists.
+    keys: KeyUse,
+    are_keys_full: bool,
+    /// The limits that all tasks have been checked against.
+    pub(crate) applied_limits: Option<HoldLimits>,
     /// Tasks with a due record that they could not admit.
     waiting: BTreeSet<Partition>,
     /// Tasks that could not queue more records behind their keys.
     queueing: BTreeSet<Partition>,
+}
+
+/// What blocked and stopped keys take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeyUse {
+    /// With the index of their held records, but not the records themselves.
+    pub(crate) bytes: usize,
+    /// Their held records.
+    pub(crate) records: usize,
+    /// The tails take room too, but no pause would shrink them.
+    pub(crate) tail_bytes: usize,
+}
+
+impl KeyUse {
+    pub(crate) const fn total_bytes(self) -> usize {
+        self.bytes + self.tail_bytes
+    }
+}
+
+/// What a task must know of its worker to decide whether it may hold more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HoldLimits {
+    pub(crate) task_count: usize,
+    /// The bytes of held records that a task may keep in memory.
+    pub(crate) cached_per_task: usize,
+    pub(crate) is_out_of_memory: bool,
+    pub(crate) has_most_records: bool,
+    /// Whether a record that finds no room to be parked is deferred.
+    pub(crate) can_defer: bool,
 }
 
 impl MemoryBudget {
@@ -27,7 +59,9 @@ impl MemoryBudget {
             limit: limit.unwrap_or(usize::MAX),
             admitted: 0,
             deferred: 0,
-            held_index: 0,
+            keys: KeyUse::default(),
+            are_keys_full: false,
+            applied_limits: None,
             waiting: BTreeSet::new(),
             queueing: BTreeSet::new(),
         }
@@ -54,10 +88,10 @@ impl MemoryBudget {
 
     /// Whether more records may be deferred. Their lists get one and a half times the limit.
     pub(crate) const fn has_room_for_deferred(&self) -> bool {
-        self.deferred.saturating_add(self.held_index) / 3 < self.limit / 2
+        self.has_room_beside_held() && !self.are_keys_full
     }
 
-    /// Like [`Self::has_room_for_deferred`], without the held records.
+    /// Like [`Self::has_room_for_deferred`], without the keys and their held records.
     pub(crate) const fn has_room_beside_held(&self) -> bool {
         self.deferred / 3 < self.limit / 2
     }
@@ -73,10 +107,42 @@ impl MemoryBudget {
     /// The list of a task's deferred records has changed its size.
     pub(crate) const fn resize_deferred(&mut self, before: usize, after: usize) {
         self.deferred = self.deferred.saturating_sub(before).saturating_add(after);
+        self.check_keys();
     }
 
-    pub(crate) const fn set_held_index(&mut self, bytes: usize) {
-        self.held_index = bytes;
+    /// The limit of the keys together with the lists of deferred records.
+    pub(crate) const fn keys_limit(&self) -> usize {
+        self.limit.saturating_mul(2)
+    }
+
+    pub(crate) const fn keys(&self) -> KeyUse {
+        self.keys
+    }
+
+    pub(crate) const fn are_keys_full(&self) -> bool {
+        self.are_keys_full
+    }
+
+    /// The keys of a task have changed.
+    pub(crate) const fn resize_keys(&mut self, before: KeyUse, after: KeyUse) {
+        self.keys = KeyUse {
+            bytes: self.keys.bytes - before.bytes + after.bytes,
+            records: self.keys.records - before.records + after.records,
+            tail_bytes: self.keys.tail_bytes - before.tail_bytes + after.tail_bytes,
+        };
+        self.check_keys();
+    }
+
+    /// Once the limit is reached, a sixteenth of it must become free. Otherwise the sources would
+    /// pause and resume with every commit, and no status would show that they are limited.
+    const fn check_keys(&mut self) {
+        let margin = if self.are_keys_full {
+            self.keys_limit() / 16
+        } else {
+            0
+        };
+        self.are_keys_full =
+            self.deferred.saturating_add(self.keys.total_bytes()) >= self.keys_limit() - margin;
     }
 
     /// A lane with this many buffered bytes is not fetched. One read of small records fits.

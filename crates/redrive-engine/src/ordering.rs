@@ -30,6 +30,7 @@ pub(crate) use guard::{Skip, check_skip, skip_for_cancel};
 pub(crate) mod expiry;
 pub(crate) mod gap;
 mod guard;
+pub(crate) mod limits;
 pub(crate) mod offsets;
 pub(crate) mod orphan_check;
 pub(crate) mod reevaluate;

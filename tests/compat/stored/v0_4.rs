@@ -114,9 +114,9 @@ fn a_released_held_copy_is_restored_behind_its_blocker() {
     let tasks = RELEASED.tasks("tables");
     let task = &tasks[usize::try_from(copy.partition).unwrap()];
     assert_eq!((task.held.len(), task.misfits()), (1, 0));
-    let ((key, _), entry) = task.held.first_key_value().unwrap();
-    assert_eq!(*key, source_key::join("shop-legacy", b"row").to_vec());
-    assert_eq!(task.blockers[key].waiting.len(), 1);
+    let ((key, _), entry) = task.held.iter().next().unwrap();
+    assert_eq!(key, source_key::join("shop-legacy", b"row").to_vec());
+    assert_eq!(task.blockers.get(&key).unwrap().waiting.len(), 1);
 
     let mut state = RELEASED.topic("shop.tables.state").into_iter();
     let stored =

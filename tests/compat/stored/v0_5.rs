@@ -35,7 +35,7 @@ fn entries(topic: &str, key: &[u8]) -> Vec<Stored> {
 #[test]
 fn a_released_stopped_key_is_restored_with_its_case() {
     let [task, other] = RELEASED.tasks("ledger");
-    let stop = &task.stops[&b"stopped"[..]];
+    let stop = task.stops.get(&b"stopped"[..]).unwrap();
     assert_eq!(stop.case.to_string(), "shop-ledger/0/0#1");
     assert_eq!(stop.since.as_millis(), 1_799_148_230_508);
     assert_eq!((task.stops.len(), other.stops.len()), (1, 0));

@@ -565,7 +565,7 @@ impl HeldBounds {
 }
 
 /// The approximate index size per held record, including its gap.
-pub const HELD_INDEX_BYTES: usize = 256;
+const HELD_INDEX_BYTES: usize = 256;
 
 /// `held-bytes` by default.
 const HELD_BYTES: usize = 64 << 20;

@@ -6,6 +6,7 @@ use rangemap::RangeInclusiveSet;
 
 use super::{PartReader, put_part};
 use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::state::compact::{Pack, Reader, Unpack, Writer};
 use crate::state::guard::Version;
 use crate::state::{key_of, put_optional};
 
@@ -140,6 +141,64 @@ impl Blockers {
             waiting,
             dead,
             aside,
+        })
+    }
+}
+
+impl Pack for Blockers {
+    fn pack(&self, to: &mut Writer<'_>) {
+        let Self {
+            waiting,
+            dead,
+            aside,
+        } = self;
+        let runs = Vec::from_iter(aside.iter().map(|run| (*run.start(), *run.end())));
+        to.put(waiting).put(dead).put(&runs);
+    }
+}
+
+impl Unpack for Blockers {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        let (waiting, dead) = from.take()?;
+        let runs: Vec<(i64, i64)> = from.take()?;
+        let aside = runs.into_iter().map(|(first, last)| first..=last).collect();
+        Some(Self {
+            waiting,
+            dead,
+            aside,
+        })
+    }
+}
+
+impl Pack for Blocker {
+    fn pack(&self, to: &mut Writer<'_>) {
+        to.put(&self.origin).put(&self.version);
+    }
+}
+
+impl Unpack for Blocker {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            origin: from.take()?,
+            version: from.take()?,
+        })
+    }
+}
+
+impl Pack for DeadPredecessor {
+    fn pack(&self, to: &mut Writer<'_>) {
+        to.put(&self.origin)
+            .put(&self.version)
+            .put(&self.followed_to);
+    }
+}
+
+impl Unpack for DeadPredecessor {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            origin: from.take()?,
+            version: from.take()?,
+            followed_to: from.take()?,
         })
     }
 }

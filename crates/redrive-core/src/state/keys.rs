@@ -11,6 +11,7 @@ use crate::config::policy::{OrderMode, OrderPolicy};
 use crate::record::Header;
 use crate::record::position::Offset;
 use crate::state::commit_mark::ResumeState;
+use crate::state::compact::{CompactMap, Pack, Reader, Unpack, Writer};
 use crate::state::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::state::put_or_remove;
 use crate::state::repartition::Placed;
@@ -23,11 +24,11 @@ pub struct Keys {
     /// The newest applied version of each key.
     pub versions: VersionTable,
     /// The records that are held, by order key and position.
-    pub held: BTreeMap<(Vec<u8>, i64), HeldEntry>,
+    pub held: CompactMap<(Vec<u8>, i64), HeldEntry>,
     /// The blockers of each key.
-    pub blockers: BTreeMap<Vec<u8>, Blockers>,
+    pub blockers: CompactMap<Vec<u8>, Blockers>,
     /// The keys that dead letters have stopped.
-    pub stops: BTreeMap<Vec<u8>, Stop>,
+    pub stops: CompactMap<Vec<u8>, Stop>,
     /// The tail of each key that has one, in any epoch.
     pub tails: BTreeMap<Vec<u8>, Tail>,
     /// How the keys were placed when the source last grew.
@@ -65,14 +66,34 @@ pub struct HeldEntry {
     pub fits: bool,
 }
 
+impl Pack for HeldEntry {
+    fn pack(&self, to: &mut Writer<'_>) {
+        to.put(&self.offset).put(&self.weight).put(&self.tag);
+        to.put(&self.stamp).put(&self.due).put(&self.fits);
+    }
+}
+
+impl Unpack for HeldEntry {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            offset: from.take()?,
+            weight: from.take()?,
+            tag: from.take()?,
+            stamp: from.take()?,
+            due: from.take()?,
+            fits: from.take()?,
+        })
+    }
+}
+
 impl Keys {
     /// Creates an empty state.
     pub fn for_order(hasher: KeyHasher, order: &OrderPolicy) -> Self {
         Self {
             versions: VersionTable::new(hasher),
-            held: BTreeMap::new(),
-            blockers: BTreeMap::new(),
-            stops: BTreeMap::new(),
+            held: CompactMap::default(),
+            blockers: CompactMap::default(),
+            stops: CompactMap::default(),
             tails: BTreeMap::new(),
             placed: None,
             clock: Duration::ZERO,
@@ -131,10 +152,8 @@ impl Keys {
                 position,
                 held: None,
             } => drop(self.held.remove(&(key.to_vec(), position))),
-            StateEntry::Blockers { key, blockers } => {
-                put_or_remove(&mut self.blockers, key.to_vec(), blockers)
-            }
-            StateEntry::Stop { key, stop } => put_or_remove(&mut self.stops, key.to_vec(), stop),
+            StateEntry::Blockers { key, blockers } => self.blockers.set(key, blockers.as_ref()),
+            StateEntry::Stop { key, stop } => self.stops.set(key, stop.as_ref()),
             StateEntry::Tail { key, tail } => put_or_remove(&mut self.tails, key.to_vec(), tail),
             StateEntry::Clock(clock) => {
                 self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
@@ -244,7 +263,7 @@ impl Keys {
             due: held.due,
             stamp: envelope.origin_timestamp,
         };
-        self.held.insert((of.to_vec(), position), entry);
+        self.held.insert(&(of.to_vec(), position), &entry);
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{PartReader, held_key, put_part};
 use crate::record::case_id::CaseId;
+use crate::state::compact::{Pack, Reader, Unpack, Writer};
 use crate::time::Timestamp;
 
 /// Parked records count from 0, and no sequence of versions includes this one.
@@ -42,6 +43,21 @@ impl Stop {
         let since = Timestamp::from_millis(rest.i64()?);
         let case = str::from_utf8(rest.part()?).ok()?.parse().ok()?;
         rest.0.is_empty().then_some(Self { case, since })
+    }
+}
+
+impl Pack for Stop {
+    fn pack(&self, to: &mut Writer<'_>) {
+        to.put(&self.case).put(&self.since);
+    }
+}
+
+impl Unpack for Stop {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            case: from.take()?,
+            since: from.take()?,
+        })
     }
 }
 

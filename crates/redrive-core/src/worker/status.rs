@@ -117,6 +117,8 @@ pub struct MemoryUse {
     pub admitted: usize,
     /// Held records that are in memory.
     pub held: usize,
+    /// Blocked and stopped keys, with the index of their held records.
+    pub keys: usize,
 }
 
 /// The status of a worker.

@@ -25,9 +25,9 @@ use crate::task::{Task, TaskPhase};
 
 impl Engine {
     /// Takes a snapshot, and resets the call counts. The cost does not depend on the number of
-    /// admitted or held records. It visits the stopped keys, and counts the deferred records of
-    /// parked keys.
+    /// admitted or held records, or of blocked keys. It counts the deferred records of parked keys.
     pub fn stats(&mut self, now: Now) -> Stats {
+        let stopped = self.stopped_keys();
         let withdrawn = self.assignment.tasks.iter().flat_map(|task| {
             task.lanes().filter_map(|(lane, state)| {
                 let count = task
@@ -63,7 +63,7 @@ impl Engine {
                 .iter()
                 .flat_map(|task| task.deferral.pause_requests.clone())
                 .collect(),
-            stopped: self.stopped_keys(),
+            stopped,
         }
     }
 
@@ -133,6 +133,7 @@ impl Engine {
             buffered: lanes.map(LaneState::buffered_bytes).sum(),
             admitted: self.shared.memory.admitted(),
             held: tasks().map(held).sum(),
+            keys: tasks().map(|task| task.order.key_bytes()).sum(),
         }
     }
 
@@ -142,29 +143,30 @@ impl Engine {
         self.assignment.dispatcher.isolation_request()
     }
 
-    fn stopped_keys(&self) -> StoppedKeys {
+    fn stopped_keys(&mut self) -> StoppedKeys {
         let mut stopped = StoppedKeys::default();
-        for task in self.assignment.tasks.iter() {
-            for (key, stop, held) in task.order.stopped_keys() {
-                let held = u64::try_from(held).unwrap_or(u64::MAX);
-                let waiting = held.saturating_add(task.deferral.count_of_key(key));
-                stopped.count += 1;
-                stopped.waiting += waiting;
-                let rank = stopped
-                    .oldest
-                    .partition_point(|older| older.since <= stop.since);
-                if rank < StoppedKeys::LISTED {
-                    let key = StoppedKey {
-                        since: stop.since,
-                        case: stop.case.clone(),
-                        key: key.clone(),
-                        waiting,
-                    };
-                    stopped.oldest.insert(rank, key);
-                    stopped.oldest.truncate(StoppedKeys::LISTED);
-                }
+        let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        for task in self.assignment.tasks.iter_mut() {
+            let Some(store) = task.order.store.as_deref_mut() else {
+                continue;
+            };
+            let deferred = |key: &[u8]| task.deferral.count_of_key(key);
+            stopped.count += count(store.stops.count());
+            stopped.waiting += count(store.held.count_behind_stops());
+            if task.deferral.has_keys() {
+                stopped.waiting += store.stops.count_deferred(deferred);
+            }
+            for (hash, key, stop) in store.stops.oldest() {
+                stopped.oldest.push(StoppedKey {
+                    since: stop.since,
+                    case: stop.case,
+                    waiting: count(task.order.held_behind(hash)) + deferred(&key),
+                    key,
+                });
             }
         }
+        stopped.oldest.sort_by_key(|key| key.since);
+        stopped.oldest.truncate(StoppedKeys::LISTED);
         stopped
     }
 

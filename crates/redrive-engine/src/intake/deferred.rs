@@ -185,6 +185,11 @@ pub(super) fn release(
 
 /// The position below which records may be loaded.
 fn loadable_end(task: &Task) -> Offset {
+    // A source record can block one more key. A stored retry can release one, and so can the record
+    // whose job slot that retry waits for.
+    if task.order.lacks_memory() && !task.dispatch.awaits_job_slot() {
+        return Section::Source.start();
+    }
     if !task.is_rereading_source() {
         return END;
     }

@@ -601,6 +601,7 @@ fn decide_gap(
     cx: &Context<'_>,
 ) -> Decision {
     let state = store.held.get(key);
+    let state = state.as_deref();
     if let Some(position) = pending.read_from.held_position() {
         let may_close = || state.is_some_and(|state| state.gap_may_close(newest, version));
         return if store.held.gaps.is_expired((key, position)) && !may_close() {

@@ -1,4 +1,4 @@
-//! Releases held records into the held lane, and keeps them within their limits.
+//! Releases held records into the held lane.
 //!
 //! Records beyond `held-bytes` are evicted from memory, and reloaded from the state topic before
 //! their release.
@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{First, HELD_INDEX_BYTES, OrderKey, OrderMode};
+use redrive_core::config::policy::{First, OrderKey, OrderMode};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::ingest;
 use redrive_core::record::Record;
@@ -16,8 +16,6 @@ use redrive_core::record::position::Lane;
 use redrive_core::record::source_key;
 use redrive_core::state::StateEntry;
 use redrive_core::state::guard::KeyHash;
-use redrive_core::time::Monotonic;
-use redrive_core::worker::event::Report;
 use redrive_core::worker::read::HeldLoad;
 
 use super::{gap, orphan_check, strict};
@@ -26,9 +24,7 @@ use crate::delivery::{ActiveDelivery, ReadFrom, scheduled_as};
 use crate::dispatch::Dispatcher;
 use crate::output::Output;
 
-use crate::outbox::Timer;
 use crate::task::Task;
-use crate::tasks::Tasks;
 
 /// Releases the held records of a task that are next for their keys, as far as the window has room.
 pub(crate) fn release_ready(
@@ -62,68 +58,6 @@ pub(crate) fn release_ready(
             return;
         };
         release_next(task, key, dispatcher, cx);
-    }
-}
-
-/// The bytes of held records that one task may keep in memory.
-pub(crate) fn bytes_per_task(tasks: &Tasks, cx: &Context<'_>) -> usize {
-    cx.policy.order.held.bytes.min(cx.memory.held_limit()) / tasks.len().max(1)
-}
-
-/// Evicts held records beyond the memory budget, and pauses or resumes sources at the limit of held
-/// records.
-pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
-    if !cx.policy.order.holds() {
-        return;
-    }
-    let stores = tasks.iter().filter_map(|task| task.order.store.as_deref());
-    let held: usize = stores.map(|store| store.held.count()).sum();
-    let is_strict = cx.policy.order.is_strict();
-    let is_full = if is_strict {
-        cx.memory
-            .set_held_index(held.saturating_mul(HELD_INDEX_BYTES));
-        !cx.memory.has_room_for_deferred()
-    } else {
-        held >= cx.policy.order.held.per_worker
-    };
-    let defers_excess = cx.policy.defers_overflow() && cx.memory.has_room_for_deferred();
-    let bytes = bytes_per_task(tasks, cx);
-    for task in tasks.iter_mut() {
-        let partition = task.partition;
-        let Some(store) = task.order.store.as_deref_mut() else {
-            continue;
-        };
-        store.held.cache.trim(bytes);
-        let before = (store.worker_is_full, store.pauses_source());
-        store.worker_is_full = is_full;
-        // Under `strict`, the keys of one task must not stop the tasks that hold nothing.
-        store.reads_when_full = defers_excess || is_strict && store.held.count() == 0;
-        let pauses = store.pauses_source();
-        if before != (is_full, pauses) {
-            cx.outbox.mark_dirty(partition);
-        }
-        if std::mem::replace(&mut store.reported_full, pauses) != pauses {
-            cx.outbox.report(if pauses {
-                Report::HeldLimitReached { partition }
-            } else {
-                Report::HeldLimitCleared { partition }
-            });
-        }
-    }
-}
-
-/// A task was removed, which may have made room for the held records of the others.
-pub(crate) fn wake_full_tasks(tasks: &Tasks, cx: &mut Context<'_>) {
-    for task in tasks.iter() {
-        if task
-            .order
-            .store
-            .as_ref()
-            .is_some_and(|store| store.worker_is_full)
-        {
-            let timer = Timer::LaneDue(task.id(), Lane::Held);
-            cx.outbox.set_timer(Monotonic::default(), timer);
-        }
     }
 }
 
@@ -207,11 +141,10 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
     };
     // The key may have more records to release.
     store.held.wake(key);
-    let record = store
-        .held
-        .get(key)
-        .and_then(|held| held.records.get(&position));
-    let is_inherited = record.is_some_and(|record| record.is_inherited);
+    let is_inherited = store.held.get(key).is_some_and(|state| {
+        let record = state.records.get(&position);
+        record.is_some_and(|record| record.is_inherited)
+    });
     if task.is_released_in_doubt(&envelope, is_inherited) {
         Arc::make_mut(&mut envelope).life.in_doubt = true;
     }

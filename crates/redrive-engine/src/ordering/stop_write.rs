@@ -52,8 +52,7 @@ pub(crate) fn on_committed(keys: &mut KeyOrder, staged: &StagedCases) {
         return;
     };
     for (key, entry) in &staged.stops {
-        store.stops.set(*key, entry.clone());
-        store.held.wake(*key);
+        store.set_stop(*key, entry.clone());
     }
 }
 

@@ -101,6 +101,7 @@ pub(super) fn is_head(
     pending: &ActiveDelivery,
 ) -> bool {
     let state = store.held.get(key);
+    let state = state.as_deref();
     if let Some(position) = pending.read_from.held_position() {
         return !store.is_blocked(key)
             && !state.is_some_and(|state| state.has_unreleased_before(position));
@@ -119,7 +120,7 @@ pub(super) fn is_head(
 /// The fate of a record that joins the end of its key's line.
 pub(super) fn hold(store: &KeyStore, key: KeyHash) -> Disposition {
     Disposition::Hold {
-        position: store.held.get(key).map_or(0, KeyState::next_position),
+        position: store.held.get(key).map_or(0, |state| state.next_position()),
         due: Duration::ZERO,
     }
 }

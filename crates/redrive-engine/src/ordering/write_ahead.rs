@@ -453,7 +453,7 @@ pub(crate) fn replay_wait(
         possible_duplicates_end(&task.lanes, Lane::Source, cx).is_none() || source.has_caught_up(0);
     let inherited = key.and_then(|key| task.deferral.last_deferred_before(key, source.initial_end));
     // A paused source may wait for an expedited retry that is behind this replay.
-    let is_paused = store.pauses_source() || limit.wait.is_some() || limit.unordered.is_some();
+    let is_paused = store.is_at_limit || limit.wait.is_some() || limit.unordered.is_some();
     let wait = if !is_read && !is_paused {
         ReplayWait::Unread
     } else if inherited.map(Section::of) == Some(Section::Source) {

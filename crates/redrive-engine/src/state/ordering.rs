@@ -10,7 +10,7 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::Offset;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
-use redrive_core::state::{EarlierBases, Keys, Stop};
+use redrive_core::state::{EarlierBases, Keys};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::status::KeyStatus;
@@ -144,7 +144,8 @@ impl KeyOrder {
     /// The hash of a source record's key, if the record would be parked and there is no room for that.
     pub(crate) fn overfull_key(&self, envelope: &Envelope, policy: &Policy) -> Option<KeyHash> {
         let order = &policy.order;
-        if !order.parks() {
+        let is_any_blocked = |store: &KeyStore| store.held.has_keys() || !store.stops.is_empty();
+        if !order.parks() || !self.store.as_deref().is_some_and(is_any_blocked) {
             return None;
         }
         self.key_of(envelope, order)
@@ -179,11 +180,14 @@ impl KeyOrder {
         self.store.as_ref().is_some_and(|store| store.mode.holds())
     }
 
-    /// Whether the source is paused until held records are released.
+    /// Whether the source is paused until held records are released, or keys continue.
     pub(crate) fn pauses_source(&self) -> bool {
-        self.store
-            .as_ref()
-            .is_some_and(|store| store.pauses_source())
+        self.store.as_ref().is_some_and(|store| store.is_at_limit)
+    }
+
+    /// Whether no further keys may be blocked.
+    pub(crate) fn lacks_memory(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.lacks_memory)
     }
 
     pub(crate) fn set_source_wait(&mut self, wait: Option<SourceWait>) {
@@ -239,10 +243,10 @@ impl KeyOrder {
         state.map_or(0, |state| state.records.len())
     }
 
-    /// The keys that dead letters have stopped, each with its stop and its number of held records.
-    pub(crate) fn stopped_keys(&self) -> impl Iterator<Item = (&Bytes, &Stop, usize)> {
-        let stops = self.store.iter().flat_map(|store| store.stops.iter());
-        stops.map(|(key, name, stop)| (name, stop, self.held_behind(key)))
+    /// The bytes of the blocked and stopped keys, of the index of their held records, and of the tails.
+    pub(crate) fn key_bytes(&self) -> usize {
+        let store = self.store.as_deref();
+        store.map_or(0, |store| store.key_use().total_bytes())
     }
 
     pub(crate) fn status(&self) -> Option<KeyStatus> {

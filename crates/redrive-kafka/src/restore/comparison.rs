@@ -23,7 +23,7 @@ use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
 use redrive_core::state::provenance::{IdMatches, Provenance};
-use redrive_core::state::{Blockers, LanePosition, PositionAccuracy};
+use redrive_core::state::{LanePosition, PositionAccuracy};
 use redrive_telemetry::event::resume::ResumeWarning;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -232,7 +232,7 @@ impl Comparison<'_> {
                 || !keys.held.is_empty()
                 || !keys.stops.is_empty()
                 || keys.latest.iter().any(|latest| !latest.attempts.is_empty())
-                || keys.blockers.values().any(Blockers::in_tiers)
+                || keys.blockers.values().any(|blockers| blockers.in_tiers())
         });
         if let Some(change) = state
             .settings

@@ -351,27 +351,25 @@ impl Versions<'_> {
 
     /// Predicts that a key is stopped, or released.
     pub(super) fn assume_stop(&mut self, (task, key): (Partition, &[u8]), stop: Option<Stop>) {
-        let stops = &mut self.of_task(task).stops;
-        match stop {
-            Some(stop) => stops.insert(key.to_vec(), stop),
-            None => stops.remove(key),
-        };
+        self.of_task(task).stops.set(key, stop.as_ref());
     }
 
     /// The cases that stop keys, with their tasks.
     pub(super) fn stopping_cases(&self) -> BTreeSet<(Partition, CaseId)> {
         let tasks = self.tasks.iter();
         tasks
-            .flat_map(|(task, keys)| keys.stops.values().map(|stop| (*task, stop.case.clone())))
+            .flat_map(|(task, keys)| keys.stops.values().map(|stop| (*task, stop.case)))
             .collect()
     }
 
     fn is_parked(&self, task: Partition, key: &[u8]) -> bool {
         self.pipeline.policy.order.parks()
-            && self.blockers(task, key).is_some_and(Blockers::in_tiers)
+            && self
+                .blockers(task, key)
+                .is_some_and(|blockers| blockers.in_tiers())
     }
 
-    fn blockers(&self, task: Partition, key: &[u8]) -> Option<&Blockers> {
+    fn blockers(&self, task: Partition, key: &[u8]) -> Option<Blockers> {
         self.tasks.get(&task)?.blockers.get(key)
     }
 

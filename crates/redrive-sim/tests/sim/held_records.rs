@@ -125,9 +125,10 @@ pub(crate) fn stored(
 pub(crate) fn apply_bug(keys: &mut Keys, bug: Option<Bug>) {
     match bug {
         Some(Bug::BlockerForgotten) => {
-            keys.blockers
-                .values_mut()
-                .for_each(|blockers| blockers.waiting.clear());
+            for (key, mut blockers) in keys.blockers.clone().into_entries() {
+                blockers.waiting.clear();
+                keys.blockers.insert(&key, &blockers);
+            }
         }
         Some(Bug::StopsForgotten) => keys.stops.clear(),
         Some(Bug::ClockWhileStopped) => keys.clock += Duration::from_secs(3_600),

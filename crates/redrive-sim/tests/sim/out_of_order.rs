@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use redrive_core::record::position::Lane;
 use redrive_core::worker::invariant::{Breach, Invariant};
+use redrive_core::worker::status::MemoryUse;
 
 use super::checker::broken;
 use super::cluster::group::Phase;
@@ -53,7 +54,9 @@ impl World {
     /// Checks that a worker with nothing to do has released all the memory of its records.
     pub(crate) fn check_memory_released(&self, slot: usize) -> Result<(), Breach> {
         let machine = self.slots[slot].machine.as_ref();
-        match machine.map(|machine| machine.memory_use()) {
+        // Keys can stay stopped, or end in dead letters.
+        let of_records = |used| MemoryUse { keys: 0, ..used };
+        match machine.map(|machine| of_records(machine.memory_use())) {
             Some(used) if used != Default::default() => broken(
                 Invariant::EVERY_RECORD_ACCOUNTED_FOR,
                 format!("w{slot} is idle with {used:?}"),

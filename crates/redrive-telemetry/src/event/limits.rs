@@ -29,6 +29,7 @@ pub fn stats_sampled(t: &Telemetry, stats: &Stats, prefetched: usize) {
         ("prefetched", prefetched),
         ("buffered", stats.memory.buffered),
         ("admitted", stats.memory.admitted),
+        ("keys", stats.memory.keys),
         ("held", stats.memory.held),
     ] {
         families

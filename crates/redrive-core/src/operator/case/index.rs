@@ -1,21 +1,18 @@
-//! In-memory index of a task's cases. Second precision and interned names keep each case at 40
-//! bytes.
+//! In-memory index of a task's cases. Second precision and interned names keep each case at about
+//! 40 bytes.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use super::{Case, CaseFloor, CaseId, Holder, State};
-use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::record::position::Origin;
 use crate::state::case_floor::LEAST_FLOOR;
+use crate::state::compact::{CompactMap, Pack, Reader, Unpack, Writer};
 use crate::time::Timestamp;
 
 /// The latest state of every case in one partition of the cases topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaseIndex {
-    slots: BTreeMap<Key, IndexedCase>,
-    topic_partitions: Vec<(TopicName, Partition)>,
-    /// The index of each item of `topic_partitions`. With `sources`, there can be thousands.
-    indexes: BTreeMap<(TopicName, Partition), u32>,
+    slots: CompactMap<CaseId, IndexedCase>,
     holders: Vec<Holder>,
     /// The count and earliest opening time per kind, so that a tally need not scan all cases.
     kinds: BTreeMap<CaseGroup, (u64, Seconds)>,
@@ -42,13 +39,6 @@ pub struct Count {
     pub oldest: Timestamp,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
-    topic_partition_index: u32,
-    offset: Offset,
-    number: u32,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct IndexedCase {
     state: State,
@@ -57,8 +47,8 @@ struct IndexedCase {
     opened: Seconds,
     changed: Seconds,
     origin_timestamp: Seconds,
-    /// Index into `holders`. Out of range if there is no holder.
-    holder: u32,
+    /// Index into `holders`.
+    holder: Option<usize>,
 }
 
 /// Seconds since the Unix epoch. Sufficient until 2106.
@@ -75,56 +65,36 @@ struct CaseGroup {
 }
 
 impl CaseIndex {
+    /// About how much memory a case takes.
+    pub const BYTES_PER_CASE: usize = 40;
+
     /// Returns a case, with its timestamps truncated to seconds.
     pub fn case(&self, id: &CaseId) -> Option<Case> {
-        let key = Key {
-            topic_partition_index: self.topic_partition_index(&id.origin)?,
-            offset: id.origin.offset,
-            number: id.number,
-        };
-        self.slots.get(&key).map(|slot| self.unpack(slot))
+        self.slots.get(id).map(|slot| self.unpack(&slot))
     }
 
     /// Returns the highest case number of an origin, or 0 if it has no case. After a failover, it
     /// is at least the floor of the task.
     pub fn highest(&self, origin: &Origin) -> u32 {
-        let last = self
-            .keys_of(origin, 0)
-            .and_then(|keys| self.slots.range(keys).next_back());
+        let first = CaseId {
+            origin: origin.clone(),
+            number: 0,
+        };
+        let last = self.of_origin_from(&first).last();
         let floor = self.floor.map_or(0, |floor| floor.0);
-        last.map_or(0, |(key, _)| key.number).max(floor)
+        last.map_or(0, |(id, _)| id.number).max(floor)
     }
 
     /// Returns whether this case, or a later one of the same origin, has the source timestamp
     /// `origin_timestamp`.
     pub fn has_record(&self, id: &CaseId, origin_timestamp: Timestamp) -> bool {
-        let is_it = |(_, slot): (&Key, &IndexedCase)| {
-            slot.origin_timestamp == Seconds::of(origin_timestamp)
-        };
-        self.keys_of(&id.origin, id.number)
-            .is_some_and(|keys| self.slots.range(keys).any(is_it))
+        self.of_origin_from(id)
+            .any(|(_, slot)| slot.origin_timestamp == Seconds::of(origin_timestamp))
     }
 
     /// Iterates over all cases with their ids.
     pub fn cases(&self) -> impl Iterator<Item = (CaseId, Case)> + '_ {
-        self.slots.iter().filter_map(|(key, slot)| {
-            let (topic, partition) = self
-                .topic_partitions
-                .get(usize::try_from(key.topic_partition_index).ok()?)?
-                .clone();
-            let origin = Origin {
-                topic,
-                partition,
-                offset: key.offset,
-            };
-            Some((
-                CaseId {
-                    origin,
-                    number: key.number,
-                },
-                self.unpack(slot),
-            ))
-        })
+        self.slots.iter().map(|(id, slot)| (id, self.unpack(&slot)))
     }
 
     /// Inserts or updates a case.
@@ -133,14 +103,6 @@ impl CaseIndex {
             // The entry of the floor expires before the cases that follow it.
             self.raise_floor(CaseFloor(id.number - 1));
         }
-        let topic_partition_index = *self
-            .indexes
-            .entry((id.origin.topic.clone(), id.origin.partition))
-            .or_insert_with_key(|new| {
-                let index = u32::try_from(self.topic_partitions.len()).unwrap_or(u32::MAX);
-                self.topic_partitions.push(new.clone());
-                index
-            });
         let slot = IndexedCase {
             state: case.state,
             by_reference: case.by_reference,
@@ -151,18 +113,12 @@ impl CaseIndex {
             holder: case
                 .holder
                 .as_ref()
-                .map_or(u32::MAX, |holder| interned(&mut self.holders, holder)),
+                .map(|holder| interned(&mut self.holders, holder)),
         };
-        if let Some(before) = self.slots.insert(
-            Key {
-                topic_partition_index,
-                offset: id.origin.offset,
-                number: id.number,
-            },
-            slot,
-        ) {
+        if let Some(before) = self.slots.get(id) {
             self.uncount(&before);
         }
+        self.slots.insert(id, &slot);
         let (count, first) = self
             .kinds
             .entry(self.kind(&slot))
@@ -173,11 +129,15 @@ impl CaseIndex {
 
     /// Removes the cases last changed before `before`, mirroring the topic's retention.
     pub fn forget(&mut self, before: Timestamp) {
-        let gone: Vec<_> = self
-            .slots
-            .extract_if(.., |_, slot| slot.changed < Seconds::of(before))
-            .collect();
-        gone.iter().for_each(|(_, slot)| self.uncount(slot));
+        let mut slots = std::mem::take(&mut self.slots);
+        slots.retain(|_, slot| {
+            let is_kept = slot.changed >= Seconds::of(before);
+            if !is_kept {
+                self.uncount(slot);
+            }
+            is_kept
+        });
+        self.slots = slots;
     }
 
     /// Makes all later cases of the task have higher numbers than `floor`.
@@ -218,23 +178,10 @@ impl CaseIndex {
         tally
     }
 
-    fn topic_partition_index(&self, origin: &Origin) -> Option<u32> {
-        let key = (origin.topic.clone(), origin.partition);
-        self.indexes.get(&key).copied()
-    }
-
-    fn keys_of(&self, origin: &Origin, from: u32) -> Option<RangeInclusive<Key>> {
-        let first = Key {
-            topic_partition_index: self.topic_partition_index(origin)?,
-            offset: origin.offset,
-            number: from,
-        };
-        Some(
-            first..=Key {
-                number: u32::MAX,
-                ..first
-            },
-        )
+    /// This case and the later ones of its origin.
+    fn of_origin_from(&self, first: &CaseId) -> impl Iterator<Item = (CaseId, IndexedCase)> {
+        let onwards = self.slots.iter_from(first);
+        onwards.take_while(move |(id, _)| id.origin == first.origin)
     }
 
     fn unpack(&self, slot: &IndexedCase) -> Case {
@@ -245,8 +192,8 @@ impl CaseIndex {
             changed: slot.changed.time(),
             born: slot.origin_timestamp.time(),
             by_reference: slot.by_reference,
-            holder: usize::try_from(slot.holder)
-                .ok()
+            holder: slot
+                .holder
                 .and_then(|index| self.holders.get(index))
                 .cloned(),
         }
@@ -271,6 +218,33 @@ impl CaseIndex {
     }
 }
 
+impl Pack for IndexedCase {
+    fn pack(&self, to: &mut Writer<'_>) {
+        let state = State::ALL.iter().position(|state| *state == self.state);
+        to.put(&state.unwrap_or_default())
+            .put(&self.by_reference)
+            .put(&self.version);
+        to.put(&self.opened.0)
+            .put(&self.changed.0)
+            .put(&self.origin_timestamp.0);
+        to.put(&self.holder);
+    }
+}
+
+impl Unpack for IndexedCase {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            state: *State::ALL.get(from.take::<usize>()?)?,
+            by_reference: from.take()?,
+            version: from.take()?,
+            opened: Seconds(from.take()?),
+            changed: Seconds(from.take()?),
+            origin_timestamp: Seconds(from.take()?),
+            holder: from.take()?,
+        })
+    }
+}
+
 impl Seconds {
     fn of(time: Timestamp) -> Self {
         Self(u32::try_from(time.as_millis().max(0) / 1000).unwrap_or(u32::MAX))
@@ -287,13 +261,11 @@ impl Seconds {
 
 /// Returns the index of `value`, appending it if needed. Searches from the end, where most hits
 /// are.
-fn interned<T: Clone + PartialEq>(list: &mut Vec<T>, value: &T) -> u32 {
-    let index = list
-        .iter()
+fn interned<T: Clone + PartialEq>(list: &mut Vec<T>, value: &T) -> usize {
+    list.iter()
         .rposition(|known| known == value)
         .unwrap_or_else(|| {
             list.push(value.clone());
             list.len() - 1
-        });
-    u32::try_from(index).unwrap_or(u32::MAX)
+        })
 }

@@ -14,6 +14,25 @@ impl KeyHash {
     /// The smallest hash.
     pub const MIN: Self = Self(NonZero::<u128>::MIN);
 
+    /// The first 32 bits.
+    pub fn prefix(self) -> u32 {
+        self.bits_behind(0)
+    }
+
+    /// The smallest hash with this [prefix](Self::prefix).
+    pub fn first_with(prefix: u32) -> Self {
+        Self::from_bytes((u128::from(prefix) << (u128::BITS - u32::BITS)).to_be_bytes())
+    }
+
+    /// They sort as the hashes do.
+    pub(crate) const fn to_bytes(self) -> [u8; 16] {
+        self.0.get().to_be_bytes()
+    }
+
+    pub(crate) fn from_bytes(bytes: [u8; 16]) -> Self {
+        NonZero::new(u128::from_be_bytes(bytes)).map_or(Self::MIN, Self)
+    }
+
     /// The first `count` bits, as a number.
     pub(super) fn first_bits(self, count: u32) -> usize {
         let bits = self

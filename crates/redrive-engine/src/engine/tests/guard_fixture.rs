@@ -289,11 +289,7 @@ impl GuardFixture {
 
     /// The positions of the key's held records.
     pub(super) fn held(&self) -> Vec<i64> {
-        self.keys()
-            .held
-            .into_keys()
-            .map(|(_, index)| index)
-            .collect()
+        self.keys().held.keys().map(|(_, index)| index).collect()
     }
 
     pub(super) fn apply(&mut self, version: i64) {

@@ -232,7 +232,7 @@ fn skipping_a_dead_version_forgets_it() {
         let keys = fixture.keys();
         keys.blockers
             .get(KEY.as_bytes())
-            .and_then(|Blockers { dead, .. }| dead.clone())
+            .and_then(|Blockers { dead, .. }| dead)
     };
     assert!(dead(&fixture).is_some());
     assert_applied(&mut fixture, 11);

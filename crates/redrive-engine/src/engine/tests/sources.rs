@@ -126,12 +126,9 @@ fn a_record_of_a_recreated_topic_that_ends_at_once_leaves_the_retry_with_its_ori
     calls(&mut task, done());
     assert_eq!(send(&mut task, "a/2/71", 3, done()).len(), 0);
     let keys = task.keys();
-    let waiting = keys
-        .blockers
-        .values()
-        .flat_map(|blockers| &blockers.waiting);
-    let places = waiting.map(|waiting| (&waiting.origin.topic, waiting.origin.offset.0));
-    assert_eq!(Vec::from_iter(places), [(&task.policy.source, 0)]);
+    let waiting = keys.blockers.values().flat_map(|blockers| blockers.waiting);
+    let places = waiting.map(|waiting| (waiting.origin.topic, waiting.origin.offset.0));
+    assert_eq!(Vec::from_iter(places), [(task.policy.source.clone(), 0)]);
 }
 
 #[test]

@@ -27,8 +27,8 @@ fn stopped(policy: Policy) -> GuardFixture {
 }
 
 fn stops(fixture: &GuardFixture) -> Vec<String> {
-    let stops = fixture.keys().stops.into_values();
-    stops.map(|stop| stop.case.to_string()).collect()
+    let stops = fixture.keys().stops.into_entries();
+    stops.map(|(_, stop)| stop.case.to_string()).collect()
 }
 
 fn replay_last(fixture: &mut GuardFixture, answer: impl FnMut(&Delivery) -> Outcome) {
@@ -71,11 +71,11 @@ fn a_rejected_record_stops_its_key_across_owners_until_its_replay_succeeds() {
 #[test]
 fn a_failed_replay_leaves_the_key_to_the_next_case_and_keeps_its_age() {
     let mut fixture = stopped(strict());
-    let before = fixture.keys().stops.pop_first().unwrap().1;
+    let before = fixture.keys().stops.values().next().unwrap();
     replay_last(&mut fixture, |_| fails(Class::Permanent));
     let case = "orders/0/0#2".parse().unwrap();
     assert_eq!(
-        fixture.keys().stops.pop_first().unwrap().1,
+        fixture.keys().stops.values().next().unwrap(),
         Stop { case, ..before }
     );
     let now = fixture.worker.now();

@@ -10,13 +10,12 @@
 //! key. The committed blockers, with the records that a transaction takes, produce the entry in the
 //! state topic.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
 
 use crate::delivery::{Disposition, Settled};
 use ages::Ages;
@@ -33,6 +32,7 @@ use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::state::{Blockers, HeldEntry};
 use redrive_core::time::Timestamp;
 use reload::ReloadQueue;
+use table::KeyTable;
 
 mod ages;
 mod blocking;
@@ -40,20 +40,19 @@ mod cache;
 pub(crate) mod gaps;
 pub(crate) mod orphans;
 mod reload;
+mod table;
+
+/// An item of a `BTreeMap` that has a key hash and two more words, with a short name.
+const LISTED_KEY_BYTES: usize = 96;
 
 #[derive(Debug, Default)]
 pub(crate) struct HeldRecords {
-    keys: HashMap<KeyHash, KeyState, FixedState>,
+    keys: KeyTable,
     /// The gaps before held versions.
     pub(crate) gaps: Gaps,
     /// Keys that may have a record to release.
     ready: BTreeSet<KeyHash>,
-    /// Keys at their limit of held records. Records that are already in the window are still held.
-    full: BTreeSet<KeyHash>,
-    /// That limit; `None` if the source never pauses for it.
-    per_key: Option<usize>,
-    count: usize,
-    /// How many of them are in the state topic.
+    /// How many held records are in the state topic.
     stored: usize,
     pub(crate) ages: Ages,
     pub(crate) cache: HeldRecordCache,
@@ -69,24 +68,27 @@ pub(crate) struct HeldRecords {
     lost_retries: BTreeMap<KeyHash, Origin>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct KeyState {
-    pub(crate) records: BTreeMap<i64, HeldRecord>,
+    /// A node has room for eleven records, and most keys have one.
+    pub(crate) records: BTreeMap<i64, Box<HeldRecord>>,
     /// All records before this position are released. A transaction can have thousands of those.
     unreleased_from: Option<i64>,
     /// The blockers after all settled records.
     pub(crate) blockers: Blockers,
     /// The blockers as the state topic has them.
     pub(crate) committed: Blockers,
-    /// The bytes of the order key, once one of its records has been in a tier.
+    /// The bytes of the order key, while one of its records is in a tier.
     name: Bytes,
+    /// Whether its records count as waiting behind a stop.
+    is_stopped: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct HeldRecord {
     pub(crate) stage: HeldStage,
     body: HeldBytes,
-    /// The [`fingerprint`] of its value.
+    /// The [`fingerprint`] of its value under a contiguous guard, and otherwise 0.
     pub(crate) tag: u64,
     /// Its timestamp in the source.
     timestamp: Timestamp,
@@ -128,6 +130,14 @@ impl KeyState {
         records
             .map(|(position, record)| (*position, record.stage))
             .filter(|(_, stage)| !matches!(stage, HeldStage::Released(_)))
+    }
+
+    /// Removes the record at this position, if it is in this stage.
+    fn remove_in(&mut self, position: i64, stage: HeldStage) -> Option<Box<HeldRecord>> {
+        self.records
+            .get(&position)
+            .filter(|record| record.stage == stage)?;
+        self.records.remove(&position)
     }
 
     /// The record at this position is held, for the first time or again.
@@ -173,13 +183,12 @@ impl KeyState {
 impl HeldRecords {
     pub(crate) fn new(seed: u64, per_key: Option<usize>) -> Self {
         Self {
-            keys: HashMap::with_hasher(FixedState::with_seed(seed)),
-            per_key,
+            keys: KeyTable::new(seed, per_key),
             ..Self::default()
         }
     }
 
-    /// Adds a record that was read from the state topic.
+    /// Adds a record that was read from the state topic. `due` is that of its gap. Its key is not woken.
     pub(crate) fn restore(
         &mut self,
         (key, position): HeldAt,
@@ -202,17 +211,15 @@ impl HeldRecords {
         let record = HeldRecord {
             stage: HeldStage::Held,
             body: HeldBytes::At { offset, weight },
-            tag,
+            tag: due.map_or(0, |_| tag),
             timestamp,
             tenant: Tenant::default(),
             is_inherited: true,
         };
-        self.count = self.count.saturating_add(1);
-        let state = self.keys.entry(key).or_default();
-        state.on_held(position);
-        state.records.insert(position, record);
-        self.ready.insert(key);
-        self.prune(key);
+        self.keys.change(key, |state| {
+            state.on_held(position);
+            state.records.insert(position, Box::new(record));
+        });
     }
 
     /// Adds blockers that were read from the state topic. A dead predecessor that this mode would
@@ -230,35 +237,35 @@ impl HeldRecords {
         if obsolete.is_some() {
             self.outdated.insert(key, name.clone());
         }
-        let state = self.keys.entry(key).or_default();
-        state.name = name;
-        state.committed = blockers.clone();
-        state.blockers = blockers;
-        self.ready.insert(key);
-        self.prune(key);
+        self.keys.change(key, |state| {
+            state.name = name;
+            state.committed = blockers.clone();
+            state.blockers = blockers;
+        });
     }
 
-    pub(crate) fn get(&self, key: KeyHash) -> Option<&KeyState> {
-        self.keys.get(&key)
+    /// A key that only waits is unpacked for each call.
+    pub(crate) fn get(&self, key: KeyHash) -> Option<Cow<'_, KeyState>> {
+        self.keys.get(key)
     }
 
     pub(crate) fn on_settled(&mut self, key: KeyHash, settled: &Settled, is_contiguous: bool) {
         if let Disposition::Hold { position, due } = settled.fate {
-            let tag = fingerprint(settled.envelope.value.as_deref());
-            let body = HeldBytes::Here(Arc::clone(&settled.envelope));
+            let value = settled.envelope.value.as_deref();
             let record = HeldRecord {
                 stage: HeldStage::Settled,
-                body,
-                tag,
+                body: HeldBytes::Here(Arc::clone(&settled.envelope)),
+                tag: if is_contiguous { fingerprint(value) } else { 0 },
                 timestamp: settled.envelope.origin_timestamp,
                 tenant: settled.tenant.clone(),
                 is_inherited: false,
             };
             self.ages.add(record.timestamp);
-            self.count = self.count.saturating_add(1);
-            let state = self.keys.entry(key).or_default();
-            state.on_held(position);
-            if let Some(gone) = state.records.insert(position, record) {
+            let gone = self.keys.change(key, |state| {
+                state.on_held(position);
+                state.records.insert(position, Box::new(record))
+            });
+            if let Some(gone) = gone {
                 self.on_removed(key, position, &gone);
             }
             if is_contiguous {
@@ -266,8 +273,8 @@ impl HeldRecords {
             }
         }
         if self.is_affected(key, settled) {
-            update_blockers(&mut self.keys.entry(key).or_default().blockers, settled);
-            self.prune(key);
+            self.keys
+                .change(key, |state| update_blockers(&mut state.blockers, settled));
         }
     }
 
@@ -280,7 +287,7 @@ impl HeldRecords {
                 | Disposition::Wait { .. }
                 | Disposition::Store { .. }
         );
-        waits || settled.dead_predecessor.is_some() || self.keys.contains_key(&key)
+        waits || settled.dead_predecessor.is_some() || self.keys.contains(key)
     }
 
     /// The blockers of a key once these records are committed; `None` if the state topic needs no
@@ -291,7 +298,8 @@ impl HeldRecords {
         settled: impl Iterator<Item = &'a Settled>,
     ) -> Option<Blockers> {
         let empty = Blockers::default();
-        let committed = self.keys.get(&key).map_or(&empty, |state| &state.committed);
+        let state = self.keys.get(key);
+        let committed = state.as_deref().map_or(&empty, |state| &state.committed);
         let mut after = committed.clone();
         settled.for_each(|settled| update_blockers(&mut after, settled));
         (after != *committed || self.outdated.contains_key(&key)).then_some(after)
@@ -311,51 +319,50 @@ impl HeldRecords {
         }
         // The key may be gone already, if a later record has cleared the blocker that this one
         // added.
-        let state = self.keys.entry(key).or_default();
-        update_blockers(&mut state.committed, settled);
-        if state.committed.in_tiers() && state.name.is_empty() {
-            let name = order.key_of(&settled.envelope).unwrap_or_default();
-            state.name = Bytes::copy_from_slice(name);
-        }
-        if let Some(position) = settled.read_from.held_position() {
-            let released = HeldStage::Released(settled.id.offset);
-            if state
-                .records
-                .get(&position)
-                .is_some_and(|record| record.stage == released)
-                && let Some(gone) = state.records.remove(&position)
-            {
-                self.on_removed(key, position, &gone);
+        let released = settled.read_from.held_position();
+        let gone = self.keys.change(key, |state| {
+            update_blockers(&mut state.committed, settled);
+            if state.committed.in_tiers() && state.name.is_empty() {
+                let name = order.key_of(&settled.envelope).unwrap_or_default();
+                state.name = Bytes::copy_from_slice(name);
             }
+            state.remove_in(released?, HeldStage::Released(settled.id.offset))
+        });
+        if let Some((position, gone)) = released.zip(gone) {
+            self.on_removed(key, position, &gone);
         }
-        let Some(state) = self.keys.get_mut(&key) else {
+        if let Some(position) = settled.fate.hold_position() {
+            self.on_hold_committed((key, position), &settled.envelope, stored);
+        }
+        self.wake(key);
+    }
+
+    fn on_hold_committed(
+        &mut self,
+        (key, position): HeldAt,
+        envelope: &Arc<Envelope>,
+        stored: Option<Offset>,
+    ) {
+        // A recreated state topic repeats offsets, and each offset must identify one record.
+        let stored = stored.filter(|_| stored > self.last_stored);
+        let stored = self.keys.change(key, |state| {
+            let record = state.records.get_mut(&position);
+            let record = record.filter(|record| record.stage == HeldStage::Settled)?;
+            record.stage = HeldStage::Held;
+            record.body = HeldBytes::At {
+                offset: stored?,
+                weight: envelope.weight(),
+            };
+            stored
+        });
+        let Some(offset) = stored else {
             return;
         };
-        if let Disposition::Hold { position, .. } = settled.fate
-            && let Some(record) = state.records.get_mut(&position)
-            && record.stage == HeldStage::Settled
-        {
-            record.stage = HeldStage::Held;
-            // A recreated state topic repeats offsets, and each offset must identify one record.
-            if let Some(offset) = stored
-                && stored > self.last_stored
-            {
-                self.last_stored = stored;
-                record.body = HeldBytes::At {
-                    offset,
-                    weight: settled.envelope.weight(),
-                };
-                // Such a record is decoded again when it is reloaded.
-                if !matches!(
-                    HeldFate::of(&settled.envelope),
-                    Some(HeldFate::Unreadable { .. })
-                ) {
-                    self.cache.keep(offset, Arc::clone(&settled.envelope));
-                }
-            }
+        self.last_stored = stored;
+        // Such a record is decoded again when it is reloaded.
+        if !matches!(HeldFate::of(envelope), Some(HeldFate::Unreadable { .. })) {
+            self.cache.keep(offset, Arc::clone(envelope));
         }
-        self.ready.insert(key);
-        self.prune(key);
     }
 
     /// Recomputes the blockers of a key after a fate has changed. `settled` are its uncommitted
@@ -365,46 +372,61 @@ impl HeldRecords {
         key: KeyHash,
         settled: impl Iterator<Item = &'a Settled>,
     ) {
-        let Some(state) = self.keys.get_mut(&key) else {
+        if !self.keys.contains(key) {
             return;
-        };
-        let mut blockers = state.committed.clone();
-        settled.for_each(|settled| update_blockers(&mut blockers, settled));
-        state.blockers = blockers;
-        self.ready.insert(key);
-        self.prune(key);
+        }
+        self.keys.change(key, |state| {
+            state.blockers = state.committed.clone();
+            settled.for_each(|settled| update_blockers(&mut state.blockers, settled));
+        });
+        self.wake(key);
     }
 
     /// An uncommitted hold writes another form of its record.
     pub(crate) fn replace_body(&mut self, (key, position): HeldAt, envelope: Arc<Envelope>) {
-        if let Some(record) = self.record(key, position) {
-            record.body = HeldBytes::Here(envelope);
-        }
+        self.keys.change(key, |state| {
+            if let Some(record) = state.records.get_mut(&position) {
+                record.body = HeldBytes::Here(envelope);
+            }
+        });
     }
 
     /// Undoes an uncommitted hold.
     pub(crate) fn cancel_hold(&mut self, key: KeyHash, position: i64) {
-        if let Some(state) = self.keys.get_mut(&key)
-            && state
-                .records
-                .get(&position)
-                .is_some_and(|record| record.stage == HeldStage::Settled)
-            && let Some(gone) = state.records.remove(&position)
-        {
+        let remove = |state: &mut KeyState| state.remove_in(position, HeldStage::Settled);
+        if let Some(gone) = self.keys.change(key, remove) {
             self.on_removed(key, position, &gone);
-            self.prune(key);
         }
     }
 
     fn on_removed(&mut self, key: KeyHash, position: i64, record: &HeldRecord) {
         self.ages.remove(record.timestamp);
         self.gaps.forget((key, position));
-        self.count = self.count.saturating_sub(1);
     }
 
     /// How many records are held.
     pub(crate) const fn count(&self) -> usize {
-        self.count
+        self.keys.records()
+    }
+
+    /// How many of them have keys that are [stopped](Self::set_stopped).
+    pub(crate) const fn count_behind_stops(&self) -> usize {
+        self.keys.records_behind_stops()
+    }
+
+    /// It is forgotten while the key has no records and no blockers.
+    pub(super) fn set_stopped(&mut self, key: KeyHash, is_stopped: bool) {
+        self.keys.change(key, |state| state.is_stopped = is_stopped);
+    }
+
+    /// About how much memory the keys and the index of their records take, without the cache.
+    pub(crate) fn bytes(&self) -> usize {
+        let listed = self.outdated.len() + self.lost_retries.len() + self.reload.wanted.len();
+        self.keys.bytes()
+            + self.gaps.bytes()
+            + self.ages.bytes()
+            + self.orphan_check.as_ref().map_or(0, OrphanCheck::bytes)
+            + listed * LISTED_KEY_BYTES
     }
 
     /// How many records are in the state topic once these are committed.
@@ -417,23 +439,9 @@ impl HeldRecords {
             .saturating_add_signed(settled.into_iter().map(change).sum())
     }
 
-    /// Updates whether a key is full, and removes it if it has no records and no blockers.
-    fn prune(&mut self, key: KeyHash) {
-        let held = self.keys.get(&key).map_or(0, |state| state.records.len());
-        if self.per_key.is_some_and(|most| held >= most) {
-            self.full.insert(key);
-        } else {
-            self.full.remove(&key);
-        }
-        if self.keys.get(&key).is_some_and(KeyState::is_empty) {
-            self.keys.remove(&key);
-            self.ready.remove(&key);
-        }
-    }
-
     /// The key may have a record to release.
     pub(crate) fn wake(&mut self, key: KeyHash) {
-        if self.keys.contains_key(&key) {
+        if self.keys.contains(key) {
             self.ready.insert(key);
         }
     }
@@ -450,7 +458,7 @@ impl HeldRecords {
         is_contiguous: bool,
         next: Option<Version>,
     ) -> Option<i64> {
-        let state = self.keys.get(&key)?;
+        let state = self.keys.get(key)?;
         if is_contiguous {
             let is_held = |position: &i64| {
                 state
@@ -481,40 +489,39 @@ impl HeldRecords {
         (key, position): HeldAt,
         offset: Offset,
     ) -> Option<(Tenant, Arc<Envelope>)> {
-        let state = self.keys.get_mut(&key)?;
-        let first = state.unreleased().next();
-        state.unreleased_from = first.map(|(position, _)| position);
-        let record = state.records.get_mut(&position)?;
-        let envelope = match &record.body {
-            HeldBytes::Here(envelope) => Arc::clone(envelope),
-            HeldBytes::At { offset, .. } => {
-                let Some(envelope) = self.cache.take(*offset) else {
-                    self.reload.wanted.insert(*offset, (key, position));
-                    return None;
-                };
-                envelope
-            }
-        };
-        record.stage = HeldStage::Released(offset);
-        Some((record.tenant.clone(), envelope))
-    }
-
-    fn record(&mut self, key: KeyHash, position: i64) -> Option<&mut HeldRecord> {
-        self.keys.get_mut(&key)?.records.get_mut(&position)
+        self.keys.change(key, |state| {
+            let first = state.unreleased().next();
+            state.unreleased_from = first.map(|(position, _)| position);
+            let record = state.records.get_mut(&position)?;
+            let envelope = match &record.body {
+                HeldBytes::Here(envelope) => Arc::clone(envelope),
+                HeldBytes::At { offset, .. } => {
+                    let Some(envelope) = self.cache.take(*offset) else {
+                        self.reload.wanted.insert(*offset, (key, position));
+                        return None;
+                    };
+                    envelope
+                }
+            };
+            record.stage = HeldStage::Released(offset);
+            Some((record.tenant.clone(), envelope))
+        })
     }
 
     /// Holds a released record again, unchanged.
     pub(crate) fn cancel_release(&mut self, key: KeyHash, position: i64) {
-        let record = self.record(key, position);
-        if let Some(record) = record.filter(|record| matches!(record.stage, HeldStage::Released(_)))
-        {
-            record.stage = HeldStage::Held;
-            self.keys.entry(key).or_default().on_held(position);
-        }
+        self.keys.change(key, |state| {
+            if let Some(record) = state.records.get_mut(&position)
+                && matches!(record.stage, HeldStage::Released(_))
+            {
+                record.stage = HeldStage::Held;
+                state.on_held(position);
+            }
+        });
     }
 
     /// Whether any key is at its limit of held records, so that the source must pause.
     pub(crate) fn is_full(&self) -> bool {
-        !self.full.is_empty()
+        self.keys.has_full_key()
     }
 }

@@ -8,19 +8,20 @@ use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
 use redrive_core::state::repartition::Placed;
-use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, applied_key};
+use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, Stop, applied_key};
 use redrive_core::time::Monotonic;
 
 use super::attempts::{AttemptedVersions, Unapplied};
 use super::clock::GapClock;
 use super::expiry::ExpiryPass;
-use super::held::{HeldRecords, KeyState};
+use super::held::HeldRecords;
 use super::offsets::{OffsetVersions, is_current};
 use super::source_index::SourceIndex;
 use super::stops::Stops;
 use super::tails::Tails;
 use super::waiting::WaitingCalls;
 use crate::delivery::{Disposition, Effect, LaneOffset, Settled};
+use crate::memory::KeyUse;
 
 #[derive(Debug)]
 pub(crate) struct KeyStore {
@@ -49,14 +50,16 @@ pub(crate) struct KeyStore {
     pub(crate) held: HeldRecords,
     /// Empty unless the guard is `strict`.
     pub(crate) stops: Stops,
-    /// Whether the worker has reached its limit of held records.
+    /// What the worker's memory budget has counted for this task.
+    pub(crate) counted: KeyUse,
+    /// Whether the worker has reached its limit of held records, or of the memory for keys.
     pub(crate) worker_is_full: bool,
     /// Whether the task reads no further source record until its keys have moved.
     pub(crate) source_waits: bool,
-    /// Whether the source is read at a limit. A record that finds no room to be parked is then deferred.
-    pub(crate) reads_when_full: bool,
-    /// Whether the last report said that the source is paused.
-    pub(crate) reported_full: bool,
+    /// Whether the source is paused at a limit of held records or of memory.
+    pub(crate) is_at_limit: bool,
+    /// Whether that is the limit of memory.
+    pub(crate) lacks_memory: bool,
     pub(crate) clock: GapClock,
     /// The next transaction saves the clock.
     pub(crate) needs_clock_save: bool,
@@ -110,22 +113,28 @@ impl KeyStore {
         let latest = latest.unwrap_or_default();
         let has_key_limit = mode.parks() && !order.is_strict();
         let per_key = has_key_limit.then_some(order.held.per_key);
+        let mut stops = Stops::default();
+        for (name, stop) in stopped.into_entries() {
+            stops.set(versions.hash(&name), Some((name.into(), stop)));
+        }
         let mut held = HeldRecords::new(seed, per_key);
         if mode.holds() {
-            for ((key, position), entry) in records {
+            for ((name, position), entry) in records.into_entries() {
+                let key = versions.hash(&name);
                 // The timeout may have been shortened since.
                 let due = order
                     .gap_timeout()
                     .map(|timeout| entry.due.min(clock.saturating_add(timeout)));
-                held.restore((versions.hash(&key), position), entry, due);
+                held.restore((key, position), entry, due);
+                if stops.contains(key) {
+                    held.set_stopped(key, true);
+                } else {
+                    held.wake(key);
+                }
             }
-            for (key, blockers) in blockers {
+            for (key, blockers) in blockers.into_entries() {
                 held.restore_blockers(versions.hash(&key), key.into(), blockers, &mode);
             }
-        }
-        let mut stops = Stops::default();
-        for (name, stop) in stopped {
-            stops.set(versions.hash(&name), Some((name.into(), stop)));
         }
         Self {
             mode,
@@ -145,10 +154,11 @@ impl KeyStore {
             cross_lane_dependencies: 0,
             held,
             stops,
+            counted: KeyUse::default(),
             worker_is_full: false,
             source_waits: false,
-            reads_when_full: policy.defers_overflow(),
-            reported_full: false,
+            is_at_limit: false,
+            lacks_memory: false,
             clock: GapClock::stopped_at(clock),
             needs_clock_save: false,
             clock_timer_set: false,
@@ -159,9 +169,20 @@ impl KeyStore {
         }
     }
 
-    pub(crate) fn pauses_source(&self) -> bool {
-        // A contiguous guard keeps reading, because the missing versions may still arrive.
-        self.mode.parks() && !self.reads_when_full && (self.worker_is_full || self.held.is_full())
+    /// What the blocked and stopped keys take now.
+    pub(crate) fn key_use(&self) -> KeyUse {
+        KeyUse {
+            bytes: self.held.bytes() + self.stops.bytes(),
+            records: self.held.count(),
+            tail_bytes: self.tails.as_ref().map_or(0, Tails::bytes),
+        }
+    }
+
+    /// Stores the stop that the state topic now has for a key. `None` releases the key.
+    pub(crate) fn set_stop(&mut self, key: KeyHash, entry: Option<(Bytes, Stop)>) {
+        self.held.set_stopped(key, entry.is_some());
+        self.stops.set(key, entry);
+        self.held.wake(key);
     }
 
     /// Whether a key waits for a retry or is stopped.
@@ -172,7 +193,9 @@ impl KeyStore {
 
     /// Whether a new record of a key would be parked.
     pub(crate) fn would_park(&self, key: KeyHash) -> bool {
-        self.is_blocked(key) || self.held.get(key).is_some_and(KeyState::has_unreleased)
+        let state = self.held.get(key);
+        state.is_some_and(|state| !state.blockers.waiting.is_empty() || state.has_unreleased())
+            || self.stops.contains(key)
     }
 
     /// Whether one more record may be held behind a key that holds at most `per_key`.
@@ -227,6 +250,9 @@ impl KeyStore {
                 .on_settled(key, settled, self.mode.is_contiguous());
             if order.is_strict() && settled.fate.opens_case() {
                 self.stops.on_dead_letter(key, at);
+            }
+            if settled.fate.hold_position().is_some() && self.stops.get(key).is_some() {
+                self.held.set_stopped(key, true);
             }
         } else if let Some(Effect { key, newest }) = settled.effect {
             self.staged.insert(

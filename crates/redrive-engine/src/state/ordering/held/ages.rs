@@ -24,6 +24,11 @@ impl Ages {
         }
     }
 
+    /// A bucket has 12 bytes, in a node that is half empty.
+    pub(super) fn bytes(&self) -> usize {
+        self.0.len() * 28
+    }
+
     pub(crate) fn oldest(&self) -> Option<Timestamp> {
         self.0
             .first_key_value()

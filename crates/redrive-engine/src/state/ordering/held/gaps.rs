@@ -91,6 +91,11 @@ impl Gaps {
             .map(|(_, (_, position))| *position)
     }
 
+    /// A gap has 48 bytes in each map, whose nodes are two thirds full.
+    pub(super) fn bytes(&self) -> usize {
+        self.stages.len() * 160
+    }
+
     /// The record is no longer held.
     pub(super) fn forget(&mut self, at: HeldAt) {
         if let Some(stage) = self.stages.remove(&at) {

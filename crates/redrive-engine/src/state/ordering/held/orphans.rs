@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rangemap::RangeInclusiveSet;
 
-use super::HeldRecords;
 use super::blocking::overflow_version;
+use super::{HeldRecords, LISTED_KEY_BYTES};
 use crate::delivery::Settled;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Origin};
+use redrive_core::state::compact::CompactMap;
 use redrive_core::state::guard::{KeyHash, Version};
 
 /// The most entries that one transaction corrects, in addition to its records.
@@ -26,11 +27,16 @@ const MAX_CORRECTIONS: usize = 1_000;
 pub(crate) struct OrphanCheck {
     /// The end offset of each tier, once it is known.
     pub(crate) ends: BTreeMap<Lane, Offset>,
-    waiting: BTreeMap<Origin, KeyHash>,
+    waiting: CompactMap<Origin, KeyHash>,
     aside: BTreeMap<KeyHash, RangeInclusiveSet<i64>>,
 }
 
 impl OrphanCheck {
+    pub(super) fn bytes(&self) -> usize {
+        // A set of ranges has a node of its own.
+        self.waiting.bytes() + self.aside.len() * 4 * LISTED_KEY_BYTES
+    }
+
     pub(crate) fn mark_seen(&mut self, settled: &Settled) {
         self.waiting.remove(&input::position(&settled.envelope));
         if let Some((key, Version(version))) = settled.key.zip(overflow_version(settled))
@@ -60,14 +66,11 @@ impl HeldRecords {
         {
             let check = self.orphan_check.get_or_insert_default();
             let listed = &state.committed;
-            check.waiting.extend(
-                listed
-                    .waiting
-                    .iter()
-                    .map(|blocker| (blocker.origin.clone(), *key)),
-            );
+            for blocker in &listed.waiting {
+                check.waiting.insert(&blocker.origin, &key);
+            }
             if !listed.aside.is_empty() {
-                check.aside.insert(*key, listed.aside.clone());
+                check.aside.insert(key, listed.aside.clone());
             }
         }
         self.orphan_check.is_some()
@@ -87,28 +90,35 @@ impl HeldRecords {
             mut aside,
             ..
         } = check;
-        let missing = waiting.keys().cloned().collect();
-        let kept = waiting.extract_if(.., |_, key| needs_dead_letter(*key));
-        self.lost_retries
-            .extend(kept.map(|(position, key)| (key, position)));
-        aside.retain(|_, versions| !versions.is_empty());
-        for key in waiting.values().chain(aside.keys()) {
-            let Some(state) = self.keys.get_mut(key) else {
-                continue;
-            };
-            for blockers in [&mut state.blockers, &mut state.committed] {
-                blockers
-                    .waiting
-                    .retain(|blocker| !waiting.contains_key(&blocker.origin));
-                aside
-                    .get(key)
-                    .into_iter()
-                    .flat_map(RangeInclusiveSet::iter)
-                    .for_each(|run| blockers.aside.remove(run.clone()));
+        let missing = waiting.keys().collect();
+        waiting.retain(|position, key| {
+            let is_lost = needs_dead_letter(*key);
+            if is_lost {
+                self.lost_retries.insert(*key, position.clone());
             }
-            self.outdated.insert(*key, state.name.clone());
-            self.ready.insert(*key);
-            self.prune(*key);
+            !is_lost
+        });
+        aside.retain(|_, versions| !versions.is_empty());
+        for key in waiting.values().chain(aside.keys().copied()) {
+            if !self.keys.contains(key) {
+                continue;
+            }
+            self.keys.change(key, |state| {
+                for blockers in [&mut state.blockers, &mut state.committed] {
+                    blockers
+                        .waiting
+                        .retain(|blocker| !waiting.contains_key(&blocker.origin));
+                    aside
+                        .get(&key)
+                        .into_iter()
+                        .flat_map(RangeInclusiveSet::iter)
+                        .for_each(|run| blockers.aside.remove(run.clone()));
+                }
+                self.outdated
+                    .entry(key)
+                    .or_insert_with(|| state.name.clone());
+            });
+            self.wake(key);
         }
         missing
     }
@@ -116,7 +126,7 @@ impl HeldRecords {
     /// The key, its bytes and the position of the next lost retry that needs a dead letter.
     pub(crate) fn pop_lost_retry(&mut self) -> Option<(KeyHash, Bytes, Origin)> {
         let (key, position) = self.lost_retries.pop_first()?;
-        Some((key, self.keys.get(&key)?.name.clone(), position))
+        Some((key, self.keys.get(key)?.name.clone(), position))
     }
 
     /// The keys whose entries still list removed blockers, as many as the next transaction

@@ -42,30 +42,30 @@ impl HeldRecords {
         let mut left = bytes.max(1);
         let mut turns = VecDeque::new();
         while left > 0 {
-            let first = wanted.pop_first().map(|(_, (key, position))| {
-                let records = keys
-                    .get(&key)
-                    .into_iter()
-                    .flat_map(move |state| state.records.range(position..));
-                (key, records.take(AHEAD))
-            });
-            let Some((key, mut records)) = first.or_else(|| turns.pop_front()) else {
+            let first = wanted.pop_first().map(|(_, at)| (at, AHEAD));
+            let Some(((key, from), ahead)) = first.or_else(|| turns.pop_front()) else {
                 break;
             };
-            let Some((position, record)) = records.next() else {
+            let state = keys.get(key);
+            let next = state
+                .as_deref()
+                .and_then(|state| state.records.range(from..).next());
+            let Some((position, record)) = next else {
                 continue;
             };
             if let HeldRecord {
                 stage: HeldStage::Held,
                 body: HeldBytes::At { offset, weight },
                 ..
-            } = *record
+            } = **record
                 && !cache.has(offset)
             {
                 requested.insert(offset, (key, *position));
                 left = left.saturating_sub(weight);
             }
-            turns.push_back((key, records));
+            if let Some(after) = position.checked_add(1).filter(|_| ahead > 1) {
+                turns.push_back(((key, after), ahead - 1));
+            }
         }
         requested.keys().copied().collect()
     }
@@ -84,10 +84,11 @@ impl HeldRecords {
                 .remove(offset)
                 .filter(|(of, ..)| of == at)
                 .ok_or(*offset)?;
-            let state = self.keys.get_mut(&at.0);
-            if let Some(record) = state.and_then(|state| state.records.get_mut(&at.1)) {
-                record.tenant = tenant;
-            }
+            self.keys.change(at.0, |state| {
+                if let Some(record) = state.records.get_mut(&at.1) {
+                    record.tenant = tenant;
+                }
+            });
             reloaded.insert(*offset, Arc::new(envelope));
         }
         for (offset, (key, _)) in std::mem::take(&mut self.reload.requested) {

@@ -125,7 +125,7 @@ impl World {
         (0..self.plan.partitions).any(|partition| {
             let keys = self.keys_of(partition);
             let mut held = keys.held.keys();
-            held.any(|(key, _)| !keys.stops.contains_key(key))
+            held.any(|(key, _)| !keys.stops.contains_key(&key))
         })
     }
 
