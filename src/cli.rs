@@ -152,7 +152,7 @@ enum BadInput {
     NothingToMove { name: String },
     /// `versions` was run on a pipeline without per-key state.
     #[error(
-        "pipeline `{name}` has no per-key state\nhint: set `guard` or `while-retrying = \"park\"` under [pipeline.{name}.order]"
+        "pipeline `{name}` has no per-key state\nhint: its `order` is `\"none\"`; `redrive trace --key KEY` shows the records of a key"
     )]
     NoVersions { name: String },
     /// `versions ls` was run without `--held`.

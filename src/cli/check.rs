@@ -285,7 +285,7 @@ fn describe_pipeline(pipeline: &Pipeline) -> Lines {
         lines.add("output", format!("{output} ({name})"));
     }
     lines.add_each("stale-output", policy.order.stale_output());
-    lines.add_each("order", order::describe(&policy.order));
+    lines.add("order", order::describe(&policy.order));
     if policy.version_precision == Precision::Microseconds {
         lines.add("versions", "timestamps are compared in microseconds");
     }

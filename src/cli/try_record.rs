@@ -180,11 +180,11 @@ fn notes(
              `ca-file`, `cert-file` or `proxy` that it needs",
         ),
         (
-            policy.order.is_strict(),
+            policy.order.holds() && !policy.order.is_guarded(),
             "earlier records of the key were not consulted; a worker might hold this record behind them",
         ),
         (
-            policy.order.keeps_state() && !policy.order.is_strict(),
+            policy.order.is_guarded(),
             "guard state and held records were not consulted; a worker might instead hold this \
              record, drop it as stale or duplicate, or dead-letter it for its version",
         ),

@@ -119,12 +119,12 @@ fn warnings(keys: &str) -> String {
 #[test]
 fn a_route_that_overwrites_gets_a_warning_if_a_retry_can_be_overtaken() {
     for (method, keys, is_warned) in [
-        ("PUT", "", true),
-        ("PATCH", "", true),
-        ("DELETE", "", true),
-        ("POST", "", false),
-        ("PUT", "retry.tiers = []", false),
-        ("PUT", "order.while-retrying = 'park'", false),
+        ("PUT", "order = 'none'", true),
+        ("PATCH", "order = 'none'", true),
+        ("DELETE", "order = 'none'", true),
+        ("POST", "order = 'none'", false),
+        ("PUT", "order = 'none'\nretry.tiers = []", false),
+        ("PUT", "", false),
         (
             "PUT",
             "order = { guard = 'latest', version.header = 'v' }",

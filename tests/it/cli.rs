@@ -363,7 +363,9 @@ const COUNTING: &str = "[pipeline.payments.order]\nguard = \"contiguous\"\nversi
 
 #[test]
 fn an_invalid_versions_query_exits_with_2_and_a_reason() {
-    let (_folder, plain) = file(TOPOLOGY);
+    let (_folder, plain) = file(&format!(
+        "{TOPOLOGY}[pipeline.payments.order]\nguard = 'none'\n"
+    ));
     let (_other_folder, counting) = file(&format!("{TOPOLOGY}{COUNTING}"));
     let order = "[pipeline.payments.order]\nguard = \"latest\"\nversion = { header = \"rev\" }\n";
     let (_third_folder, latest) = file(&format!("{TOPOLOGY}{order}"));
@@ -371,7 +373,7 @@ fn an_invalid_versions_query_exits_with_2_and_a_reason() {
         (
             &plain,
             &["order-7"][..],
-            "`payments` has no per-key state\nhint: set `guard`",
+            "`payments` has no per-key state\nhint: its `order` is",
         ),
         (&plain, &["verify"], "has no per-key state"),
         (

@@ -134,7 +134,7 @@ impl CopierLog {
                 warn!(
                     pipeline, %topic, count, first,
                     "the partition count is no multiple of the first one: keys may move between \
-                     old partitions, and only a guard or `park` keeps their order"
+                     old partitions, and with `order = \"none\"` they can be reordered"
                 );
             }
         }

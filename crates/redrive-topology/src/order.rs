@@ -1,4 +1,4 @@
-//! Parses `[pipeline.NAME.order]`: the order key and the version guard.
+//! Parses `pipeline.NAME.order`: the mode, the order key and the version guard.
 
 use std::time::Duration;
 
@@ -21,8 +21,9 @@ use redrive_core::state::guard::Precision;
 
 pub(crate) mod expiry;
 mod holding;
-pub(crate) mod precision;
+mod precision;
 pub(crate) mod strict;
+mod word;
 
 /// The keys that require a guard.
 const GUARD_KEYS: [&str; 5] = [
@@ -39,6 +40,8 @@ const MAX_VERSION_SOURCES: usize = 32;
 /// The parsed `[pipeline.NAME.order]` table.
 pub(crate) struct OrderSection {
     pub(crate) policy: OrderPolicy,
+    /// The precision of versions that are timestamps.
+    pub(crate) precision: Precision,
     /// The topic for stale records.
     pub(crate) stale_output: Option<TopicRef>,
     /// The key expiry time.
@@ -57,8 +60,13 @@ enum Guard {
 }
 
 impl OrderSection {
-    pub(crate) fn read(pipeline: &Section<'_>, values: ParseResult<Format>) -> Self {
-        let section = ORDER.section(pipeline);
+    /// `default` is what later records do if `order` says nothing about the mode.
+    pub(crate) fn read(
+        pipeline: &Section<'_>,
+        values: ParseResult<Format>,
+        default: WhileRetrying,
+    ) -> Self {
+        let section = word::section(pipeline);
         let key = ordering_key(&section, values);
         let guard = GUARD.try_read(&section);
         let version = VERSION
@@ -80,7 +88,7 @@ impl OrderSection {
         }
         let (retrying, held) = match guard {
             Ok(Guard::Strict) => (WhileRetrying::Park, holding::read_bounds(&section)),
-            Ok(guard) => holding::read(&section, guard),
+            Ok(guard) => holding::read(&section, guard, default),
             Err(_) => (WhileRetrying::default(), HeldBounds::default()),
         };
         let mode = match guard {
@@ -127,17 +135,18 @@ impl OrderSection {
         } else {
             (None, None)
         };
-        let forget_after = forget.as_ref().map(|forget| forget.time);
+        let policy = OrderPolicy {
+            key,
+            mode,
+            held,
+            forget_after: forget.as_ref().map(|forget| forget.time),
+        };
         Self {
             has_default_expiry: uses_offsets
                 && is_guarded
                 && FORGET_AFTER.field(&section).is_none(),
-            policy: OrderPolicy {
-                key,
-                mode,
-                held,
-                forget_after,
-            },
+            precision: precision::read(&section, &policy),
+            policy,
             stale_output,
             forget,
         }
@@ -243,7 +252,7 @@ fn check_offset_keys(section: &Section<'_>, guard: Guard) {
         && guard == Guard::Contiguous
     {
         let message = format!("`{}`: the offsets of a key are not consecutive", field.path);
-        let hint = "to handle every record in order, set `guard = \"strict\"` and remove `version`";
+        let hint = "to handle every record in order, write `order = \"strict\"`";
         field.report(Code::GuardWithoutVersion, message, hint);
     }
     for name in [EQUAL.name(), TOMBSTONE.name()] {
@@ -299,11 +308,12 @@ fn check_unguarded_keys(section: &Section<'_>, tombstone: TombstoneVersion) {
     }
 }
 
-pub(crate) const ORDER: Key = key(
+pub(crate) const ORDER: Setting = key(
     "order",
-    &Shape::Table(&ORDER_TABLE),
-    "The order key and the version guard.",
-);
+    &Shape::AnyOf(&[Shape::Table(&ORDER_TABLE), Shape::Words(&word::WORDS)]),
+    r#"The [order of each key's records](ordering.md#choosing-a-mode). Default: {default}; with `handler.consumer`, `"none"`."#,
+)
+.with_default("key");
 
 table!(
     const ORDER_TABLE: TableKeys = TableKeys::new("order");
@@ -393,17 +403,19 @@ table!(
     )
     .with_default("any");
 
-    const WHILE_RETRYING: Setting<bool> = key(
+    const WHILE_RETRYING: Key<WhileRetrying> = key(
         "while-retrying",
-        &[("overtake", false), ("park", true)],
-        r#"While a record waits in a tier, later records of its key are handled (`"overtake"`) or held in arrival order (`"park"`). `"park"` cannot be combined with `"contiguous"`. Default: {default}."#,
-    )
-    .with_default("overtake");
+        &[
+            ("overtake", WhileRetrying::Overtake),
+            ("park", WhileRetrying::Park),
+        ],
+        r#"While a record waits in a tier, later records of its key are handled (`"overtake"`) or held in arrival order (`"park"`). `"park"` cannot be combined with `"contiguous"`. Default: `"park"`; if `guard` is set, `"overtake"`."#,
+    );
 
-    const ON_EXHAUSTED: Setting<()> = key(
+    const ON_EXHAUSTED: Setting = key(
         "on-exhausted",
-        &[("continue", ())],
-        r#"When a record becomes a dead letter, the records parked behind it are handled. Default: {default}."#,
+        &Parsed(Shape::Words(&["continue"]), holding::on_exhausted),
+        r#"When a record becomes a dead letter, the records parked behind it are handled. To stop the key instead, use `"strict"`. Default: {default}."#,
     )
     .with_default("continue");
 

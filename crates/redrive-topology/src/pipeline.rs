@@ -7,7 +7,7 @@ use crate::filter::{self, Readable};
 use crate::limits::{self, RateGroupMember};
 use crate::model::{HandlerSpec, Pipeline, Protocol, Start};
 use crate::name::{TopicRef, check_part};
-use crate::order::{self, OrderSection, expiry, precision, strict};
+use crate::order::{self, OrderSection, expiry, strict};
 use crate::parser::{ParseResult, Parser};
 use crate::payload::{self, HasRegistry, unwrap};
 use crate::retry::{self, EXPIRES_AFTER, Retry};
@@ -16,7 +16,9 @@ use crate::shape::TableKeys;
 use crate::sources::{self, SourceDraft, SourceKind};
 use crate::topics::{self, PipelineTopics};
 use crate::{dead_letter, handler, identity, output, start, tenants, workers};
-use redrive_core::config::policy::{FailurePolicy, OrderPolicy, Outputs, OwnConsumer, Policy};
+use redrive_core::config::policy::{
+    FailurePolicy, OrderPolicy, Outputs, OwnConsumer, Policy, WhileRetrying,
+};
 use redrive_core::record::position::TopicName;
 
 /// A possibly incomplete pipeline, with the file positions of its topics.
@@ -77,12 +79,12 @@ pub(crate) fn read(
     let decode = payload::DECODE.try_read(&section);
     let output = ends.output.as_ref().map(|output| &output.name);
     let payload = payload::read(&section, decode, output, registry);
-    let order = OrderSection::read(&section, decode);
+    let order = OrderSection::read(&section, decode, ends.while_retrying(&section));
     let retry = read_retry(&section, &ends, &order.policy);
     let rules = Rules::read(&section, &retry);
     // The steps below set its other parts. Keep their order: the window depends on the handler's
     // limits, and tenants and routes check the commit order of `workers`.
-    let mut policy = base_policy(&section, &ends, &order.policy, &retry, &rules);
+    let mut policy = base_policy(&section, &ends, &order, &retry, &rules);
     policy.name.clone_from(&name);
     let scope = group.as_deref().unwrap_or_default();
     (policy.identity, policy.default_id) = identity::read(&section, decode, scope);
@@ -194,6 +196,19 @@ impl Endpoints {
         }
     }
 
+    /// What later records of a key do by default. A consumer has no order, and is refused if it asks
+    /// for one.
+    fn while_retrying(&self, section: &Section<'_>) -> WhileRetrying {
+        let asks_for_order = order::ORDER
+            .field(section)
+            .is_some_and(|field| field.is_word("key"));
+        if self.consumer.is_some() && !asks_for_order {
+            WhileRetrying::Overtake
+        } else {
+            WhileRetrying::Park
+        }
+    }
+
     /// Gives `policy` the topics that the engine reads and writes.
     fn connect(
         &self,
@@ -249,7 +264,7 @@ fn read_retry(section: &Section<'_>, ends: &Endpoints, order: &OrderPolicy) -> R
 fn base_policy(
     section: &Section<'_>,
     ends: &Endpoints,
-    order: &OrderPolicy,
+    order: &OrderSection,
     retry: &Retry,
     rules: &Rules,
 ) -> Policy {
@@ -265,8 +280,8 @@ fn base_policy(
         crash_limit: retry.crash_limit,
     };
     Policy {
-        order: order.clone(),
-        version_precision: precision::read(section, order),
+        order: order.policy.clone(),
+        version_precision: order.precision,
         in_place: retry.in_place,
         unknown: retry.unknown,
         failure,

@@ -24,11 +24,28 @@ pub(crate) struct Section<'a> {
     pub(crate) valid_table: ParseResult<()>,
 }
 
+/// The keys that a word stands for, where it is short for a table.
+pub(crate) type Implied = &'static [(&'static str, DeValue<'static>)];
+
+/// Where a value is written.
+#[derive(Clone, Copy)]
+pub(crate) enum Level {
+    Defaults,
+    Pipeline,
+}
+
 #[derive(Clone)]
 struct Layer<'a> {
     path: String,
-    table: &'a DeTable<'a>,
+    keys: LayerKeys<'a>,
     parser: &'a Parser<'a>,
+}
+
+#[derive(Clone)]
+enum LayerKeys<'a> {
+    Written(&'a DeTable<'a>),
+    /// Each key has the path and the position of the word.
+    Implied(Field<'a>, Implied),
 }
 
 /// One key with its value.
@@ -47,10 +64,21 @@ pub(crate) struct Field<'a> {
 }
 
 impl<'a> Layer<'a> {
-    fn fields(&self) -> impl Iterator<Item = Field<'a>> {
-        self.table
-            .iter()
-            .map(|(key, value)| self.field_of(key, value))
+    fn fields(&self) -> Vec<Field<'a>> {
+        match &self.keys {
+            LayerKeys::Written(table) => table
+                .iter()
+                .map(|(key, value)| self.field_of(key, value))
+                .collect(),
+            LayerKeys::Implied(word, keys) => keys
+                .iter()
+                .map(|(name, value)| Field {
+                    name,
+                    value,
+                    ..word.clone()
+                })
+                .collect(),
+        }
     }
 
     fn field_of(
@@ -71,16 +99,20 @@ impl<'a> Layer<'a> {
 
     /// Looks up a key, which may be spelled with dashes or underscores.
     fn field(&self, name: &str) -> Option<Field<'a>> {
-        let (key, value) = self
-            .table
-            .iter()
-            .find(|(key, _)| spells(key.get_ref(), name))?;
+        let LayerKeys::Written(table) = self.keys else {
+            return self.fields().into_iter().find(|field| field.name == name);
+        };
+        let (key, value) = table.iter().find(|(key, _)| spells(key.get_ref(), name))?;
         Some(self.field_of(key, value))
     }
 
     fn check(&self, known: TableKeys) {
         let mut seen = BTreeMap::new();
-        for field in self.fields().take_while(|_| !self.parser.is_full()) {
+        for field in self
+            .fields()
+            .into_iter()
+            .take_while(|_| !self.parser.is_full())
+        {
             if let Some(name) = known.names().find(|name| spells(field.name, name)) {
                 if let Some(other) = seen.insert(name, field.name) {
                     let message =
@@ -139,7 +171,7 @@ impl<'a> Section<'a> {
             parser,
             own: Some(Layer {
                 path,
-                table,
+                keys: LayerKeys::Written(table),
                 parser,
             }),
             defaults: None,
@@ -207,7 +239,7 @@ impl<'a> Section<'a> {
     pub(crate) fn fields(&self) -> Vec<Field<'a>> {
         let mut fields = BTreeMap::new();
         for layer in [&self.defaults, &self.own].into_iter().flatten() {
-            fields.extend(layer.fields().map(|field| (field.name, field)));
+            fields.extend(layer.fields().into_iter().map(|field| (field.name, field)));
         }
         let mut fields: Vec<_> = fields.into_values().collect();
         fields.sort_by_key(|field| field.key_at.start);
@@ -216,17 +248,44 @@ impl<'a> Section<'a> {
 
     /// Returns a subtable that allows any keys. It is empty if the file does not have it.
     pub(crate) fn open_section(&self, name: &str) -> Self {
+        self.open_layers(name, |field, _| field.table().map(LayerKeys::Written))
+    }
+
+    /// Like [`Section::open_section`], but `expand` gives the keys for a value that is not a table.
+    pub(crate) fn open_abbreviated(
+        &self,
+        name: &str,
+        expand: impl Fn(&Field<'a>, Level) -> ParseResult<Implied>,
+    ) -> Self {
+        self.open_layers(name, |field, level| {
+            if field.is_plain_table() {
+                field.table().map(LayerKeys::Written)
+            } else {
+                Ok(LayerKeys::Implied(field.clone(), expand(field, level)?))
+            }
+        })
+    }
+
+    fn open_layers(
+        &self,
+        name: &str,
+        keys_of: impl Fn(&Field<'a>, Level) -> ParseResult<LayerKeys<'a>>,
+    ) -> Self {
         let mut valid_table = self.valid_table;
         let mut key_at = self.key_at.clone();
         // The pipeline's own layer comes last, so its position wins.
-        let [defaults, own] = [&self.defaults, &self.own].map(|layer| {
+        let layers = [
+            (&self.defaults, Level::Defaults),
+            (&self.own, Level::Pipeline),
+        ];
+        let [defaults, own] = layers.map(|(layer, level)| {
             let field = layer.as_ref()?.field(name)?;
-            match field.table() {
-                Ok(table) => {
+            match keys_of(&field, level) {
+                Ok(keys) => {
                     key_at = field.key_at;
                     Some(Layer {
                         path: field.path,
-                        table,
+                        keys,
                         parser: self.parser,
                     })
                 }

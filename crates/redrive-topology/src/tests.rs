@@ -8,6 +8,7 @@ mod failure;
 mod forms;
 mod keys;
 mod offsets;
+mod order;
 mod sources;
 mod strict;
 mod tenants;

@@ -220,7 +220,7 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
     if policy.due.is_some() && matches!(policy.order.mode, OrderMode::Latest(_)) {
         warnings.push(
             "a later record of a key cancels one that waits for its `due` time, which is then dropped as stale: \
-             to deliver both, set `order.guard = \"strict\"`"
+             to deliver both, set `order = \"key\"` or `order = \"strict\"`"
                 .to_owned(),
         );
     }

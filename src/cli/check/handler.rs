@@ -102,11 +102,11 @@ fn order_warning(policy: &Policy, routes: &[Route]) -> Option<String> {
     let methods: BTreeSet<_> = methods
         .filter(|method| ["PUT", "PATCH", "DELETE"].contains(method))
         .collect();
-    let is_ordered = policy.tiers.is_empty() || policy.order.is_guarded() || policy.order.holds();
+    let is_ordered = policy.tiers.is_empty() || policy.order.keeps_state();
     (!is_ordered && !methods.is_empty()).then(|| {
         format!(
             "a retried {} can arrive after a later record of its key and undo it: set \
-             `order.while-retrying = \"park\"` or an `order.guard`",
+             `order = \"key\"`, which is the default",
             Vec::from_iter(methods).join(" or ")
         )
     })

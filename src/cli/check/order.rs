@@ -7,8 +7,8 @@ use redrive_core::config::policy::{
 };
 use redrive_core::time::format_duration;
 
-/// Describes the ordering policy. `None` for plain ordering by record key.
-pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
+/// Describes the ordering policy.
+pub(super) fn describe(order: &OrderPolicy) -> String {
     let key = match &order.key {
         OrderKey::Record => "by record key".to_owned(),
         OrderKey::Partition => "by partition".to_owned(),
@@ -19,12 +19,14 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
     } else {
         ""
     };
-    match &order.mode {
-        OrderMode::Strict => Some(format!(
-            "{key}, strict: every record in source order; a dead letter stops its key until it is replayed or closed"
-        )),
-        OrderMode::None if order.key == OrderKey::Record => None,
-        OrderMode::None | OrderMode::Key => Some(format!("{key}{parks}")),
+    let rules = match &order.mode {
+        OrderMode::None => "later records overtake a retry".to_owned(),
+        OrderMode::Key => {
+            "later records wait behind a retry, and continue after a dead letter".to_owned()
+        }
+        OrderMode::Strict => {
+            "every record in source order; a dead letter stops its key until it is replayed or closed".to_owned()
+        }
         OrderMode::Contiguous(Contiguous {
             version,
             gap_timeout,
@@ -38,12 +40,10 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
             };
             let version = version.join(" or ");
             let gap = format_duration(*gap_timeout);
-            Some(format!(
-                "{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"
-            ))
+            format!("versions in {version} from {first} on, gaps wait {gap}")
         }
         OrderMode::Latest(_) if order.uses_offsets() => {
-            Some(format!("{key}, latest source offset{parks}"))
+            format!("source offsets as versions{parks}")
         }
         OrderMode::Latest(Latest {
             version,
@@ -63,12 +63,11 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
                     ", a tombstone without a version counts as the next version unless it may be out of order"
                 }
             };
-            Some(format!(
-                "{key}, latest version in {}, {equal}{tombstone}{parks}",
-                version.join(" or ")
-            ))
+            let version = version.join(" or ");
+            format!("versions in {version}, {equal}{tombstone}{parks}")
         }
-    }
+    };
+    format!("{}: {key}, {rules}", order.mode.name())
 }
 
 /// Describes when key state expires and how a returning key is treated.
@@ -158,10 +157,11 @@ pub(super) fn to_json(order: &OrderPolicy) -> Value {
         OrderKey::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),
     };
     if order.is_strict() {
-        return json!({ "key": key, "guard": "strict", "while_retrying": "park", "held_bytes": order.held.bytes });
+        return json!({ "mode": "strict", "key": key, "guard": "strict", "while_retrying": "park", "held_bytes": order.held.bytes });
     }
     let mut value = guard_to_json(&order.mode, key);
     if let Some(table) = value.as_object_mut() {
+        table.insert("mode".to_owned(), json!(order.mode.name()));
         if order.uses_offsets() {
             table.insert("version".to_owned(), json!(["offset"]));
         }

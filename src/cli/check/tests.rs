@@ -98,7 +98,7 @@ pipeline payments
   state        shop.payments.state, compacted
   output       payments.applied
   stale-output payments.stale
-  order        by record key, latest version in header rev or header at, conflicting values are dead-lettered
+  order        latest: by record key, versions in header rev or header at, conflicting values are dead-lettered
   ids          change in a failover that changes offsets; set `identity.operation-id`, or else `default-id = \"content\"`
   retries      5s → 1m → 10m ×3, then dead letter (exhausted)
   at most      6 attempts, 18 executions; 31m 5s of waiting, deadline 2h
@@ -117,7 +117,7 @@ pipeline audit
   dlq          shop.audit.dlq, kept 14d
   replay       shop.audit.replay, kept 7d
   state        shop.audit.state, compacted
-  order        by `/customer` of the value, latest version in `/v` of the value, conflicting values are dead-lettered
+  order        latest: by `/customer` of the value, versions in `/v` of the value, conflicting values are dead-lettered
   ids          change in a failover that changes offsets; set `identity.operation-id`, or else `default-id = \"content\"`
   retries      1h ×24, then dead letter (deadline)
   at most      25 attempts, 25 executions; 1d of waiting, deadline 1d
@@ -177,7 +177,7 @@ fn a_valid_topology_is_printed_as_json_without_secrets() {
     assert_eq!(
         printed["pipelines"][0]["order"],
         json!({
-            "key": "record-key", "guard": "latest", "version": [{ "header": "rev" }, { "header": "at" }],
+            "mode": "latest", "key": "record-key", "guard": "latest", "version": [{ "header": "rev" }, { "header": "at" }],
             "equal": "conflict", "tombstone_without_version": "dead-letter", "while_retrying": "overtake",
         })
     );
@@ -430,6 +430,19 @@ fn checked_with(keys: &str, output: OutputFormat) -> String {
 }
 
 #[test]
+fn the_mode_of_every_pipeline_is_printed() {
+    for (keys, mode) in [("", "key"), ("order = 'none'", "none")] {
+        let text = checked_with(keys, OutputFormat::Text);
+        assert!(
+            text.contains(&format!(" {mode}: by record key, ")),
+            "{text}"
+        );
+        let json: Value = serde_json::from_str(&checked_with(keys, OutputFormat::Json)).unwrap();
+        assert_eq!(json["pipelines"][0]["order"]["mode"], mode);
+    }
+}
+
+#[test]
 fn the_strict_guard_is_described_with_its_effect_on_delays() {
     let keys = "order.guard = 'strict'\ndue.header = 'at'";
     let text = checked_with(keys, OutputFormat::Text);
@@ -439,7 +452,7 @@ fn the_strict_guard_is_described_with_its_effect_on_delays() {
     let json: Value = serde_json::from_str(&checked_with(keys, OutputFormat::Json)).unwrap();
     assert_eq!(
         json["pipelines"][0]["order"],
-        json!({ "key": "record-key", "guard": "strict", "while_retrying": "park", "held_bytes": 64 << 20 })
+        json!({ "mode": "strict", "key": "record-key", "guard": "strict", "while_retrying": "park", "held_bytes": 64 << 20 })
     );
 }
 

@@ -34,8 +34,8 @@ fn of_order(pipeline: &Pipeline) -> [(bool, &'static str); 3] {
     [
         (
             !order.is_strict() && (!order.parks() || !matches!(order.mode, OrderMode::Latest(_))),
-            "Debezium leaves unchanged large columns out of an update, so an update that overtakes \
-             a failed record can lose them; set \
+            "Debezium leaves unchanged large columns out of an update, so an update that is applied \
+             before a failed record can lose them; set \
              `order = { guard = \"latest\", version = \"offset\", while-retrying = \"park\" }`",
         ),
         (

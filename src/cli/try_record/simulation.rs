@@ -185,13 +185,9 @@ impl Worker {
     ) -> Self {
         let mut policy = Arc::clone(policy);
         // Without the state of its key, a retry or a replay would count as superseded.
-        if policy.order.uses_offsets() && unread.0 != Lane::Source {
-            let order = &mut Arc::make_mut(&mut policy).order;
-            order.mode = if order.parks() {
-                OrderMode::Key
-            } else {
-                OrderMode::None
-            };
+        let needs_state = policy.order.uses_offsets() || policy.order.mode == OrderMode::Key;
+        if needs_state && unread.0 != Lane::Source {
+            Arc::make_mut(&mut policy).order.mode = OrderMode::None;
         }
         // The responder sends the record as a batch of one.
         Arc::make_mut(&mut policy).batch = None;

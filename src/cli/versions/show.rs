@@ -74,15 +74,10 @@ fn print_text(report: &KeysReport, file: FileFlag<'_>, out: &mut dyn Write) -> i
         let topic = super::of_topic(unknown.source_topic.as_deref());
         writeln!(out, "`{}`{topic}  no state found{forgets}", unknown.key)?;
     }
-    if (report.uses_offsets || report.is_strict) && !report.unknown.is_empty() {
-        let setting = if report.is_strict {
-            "guard = \"strict\""
-        } else {
-            "version = \"offset\""
-        };
+    if !report.has_applied_versions && !report.unknown.is_empty() {
         writeln!(
             out,
-            "next: with `{setting}`, only a key with a failed record has state; \
+            "next: with this `order`, only a key with a failed record has state; \
                  `redrive trace --key KEY --pipeline {}{file}` shows the records of any key",
             report.pipeline
         )?;
@@ -106,7 +101,7 @@ fn print_key(
     let topic = super::of_topic(key.source_topic.as_deref());
     writeln!(out, "`{}`{topic}  task {}", key.key, key.partition)?;
     match &key.applied {
-        None if report.uses_offsets || report.is_strict => {}
+        None if !report.has_applied_versions => {}
         None => writeln!(out, "  applied  nothing")?,
         Some(applied) => writeln!(out, "  applied  {}", describe_applied(applied))?,
     }

@@ -479,6 +479,17 @@ pub enum OrderMode {
 }
 
 impl OrderMode {
+    /// Returns the mode's name in the topology.
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Key => "key",
+            Self::Strict => "strict",
+            Self::Latest(_) => "latest",
+            Self::Contiguous(_) => "contiguous",
+        }
+    }
+
     /// Returns whether records are held behind a retry of their key, in arrival order.
     pub const fn parks(&self) -> bool {
         match self {

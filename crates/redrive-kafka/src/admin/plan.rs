@@ -142,8 +142,8 @@ pub enum TopicAction {
     Create(NewTopicSpec),
     /// The topic has too few partitions.
     Grow { from: usize, to: usize },
-    /// The topic has too few partitions but is not grown. The keys of a guarded pipeline may have
-    /// moved to partitions where their versions are unknown.
+    /// The topic has too few partitions but is not grown. The keys of an ordered pipeline may have
+    /// moved to partitions where their state is unknown.
     Hold { from: usize, to: usize },
     /// The topic is misconfigured, and its owner must fix it.
     Refuse(Vec<Problem>),
@@ -262,11 +262,11 @@ impl TopicPlan {
                 .pipelines
                 .iter()
                 .find(|pipeline| pipeline.name == wanted.pipeline);
-            let is_guarded = pipeline.is_some_and(|pipeline| pipeline.policy.order.keeps_state());
+            let is_ordered = pipeline.is_some_and(|pipeline| pipeline.policy.order.keeps_state());
             // A running copier keeps its partition count, so its successor would reorder keys.
             let has_sources = pipeline.is_some_and(|pipeline| pipeline.policy.sources.is_some());
             let mut change = if let TopicAction::Grow { from, to } = change
-                && (is_guarded || has_sources)
+                && (is_ordered || has_sources)
             {
                 TopicAction::Hold { from, to }
             } else {
@@ -516,7 +516,7 @@ impl PlannedChange {
             return (text, "stop the workers, then run `redrive topics grow`");
         }
         let text = format!(
-            "has {}, but its source has {to}: keys may have moved to other partitions, where the guard does not know their versions",
+            "has {}, but its source has {to}: keys may have moved to other partitions, away from their earlier records and their state",
             counted(from, "partition")
         );
         (text, HOLD_HINT)

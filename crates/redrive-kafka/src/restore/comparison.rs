@@ -244,10 +244,22 @@ impl Comparison<'_> {
                  the change until `redrive lag` shows none"
             ));
         }
+        let has_versions = state.keys.iter().any(|keys| !keys.versions.is_empty());
+        if let Some(change) = state
+            .settings
+            .change_to(&self.topology.settings, Setting::Key)
+            && has_keys
+            && !has_versions
+            && !self.pipeline.policy.order.is_guarded()
+        {
+            return refuse(&format!(
+                "`order.key` has changed {change}, but the blocked keys depend on it; revert the change \
+                 until no retry waits, and `redrive versions ls --held` lists nothing"
+            ));
+        }
         // With offsets, a key without state can still have retries and dead letters with versions.
         let has_keys = has_keys || state.keys.is_some() && state.settings.uses_offsets();
         // Offsets store no applied versions. These come from a release that stores no settings.
-        let has_versions = state.keys.iter().any(|keys| !keys.versions.is_empty());
         let to_offsets = has_versions && self.topology.settings.uses_offsets();
         for (setting, name) in [(Setting::Key, "key"), (Setting::Version, "version")] {
             let change = if setting == Setting::Version && to_offsets {

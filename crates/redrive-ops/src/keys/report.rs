@@ -26,9 +26,7 @@ pub struct KeysReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forget_after: Option<String>,
     #[serde(skip)]
-    pub uses_offsets: bool,
-    #[serde(skip)]
-    pub is_strict: bool,
+    pub has_applied_versions: bool,
 }
 
 /// A key without state.
@@ -159,8 +157,7 @@ impl KeysReport {
             keys: keys.collect(),
             unknown: unknown.collect(),
             forget_after: order.forget_after.map(format_duration),
-            uses_offsets: order.uses_offsets(),
-            is_strict: order.is_strict(),
+            has_applied_versions: order.is_guarded() && !order.uses_offsets(),
         }
     }
 }

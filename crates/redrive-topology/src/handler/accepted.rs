@@ -86,11 +86,11 @@ fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
         OrderMode::None | OrderMode::Key | OrderMode::Strict => None,
         OrderMode::Latest(_) => (!order.parks()).then_some((
             "a guard without `park`",
-            "a newer version could end before the open job of an older one: add `order.while-retrying = \"park\"`",
+            "a newer version could end before the open job of an older one: add `while-retrying = \"park\"` to the `order` table",
         )),
         OrderMode::Contiguous(_) => Some((
             "`guard = \"contiguous\"`",
-            "an open job must park its key: use `guard = \"strict\"`, or `\"latest\"` with `while-retrying = \"park\"`",
+            "an open job must park its key: write `order = \"key\"` or `order = \"strict\"`",
         )),
     }
 }

@@ -48,9 +48,9 @@ pub(crate) fn check(pipeline: &Section<'_>, order: &OrderPolicy) {
     let results =
         "redrive does not see the consumer's results, and writes only to `return-to`: remove it";
     let unordered = if order.is_strict() {
-        "your consumer handles the later records of a key, so redrive cannot stop them: write `guard = \"none\"`, or use an HTTP or Rust handler"
+        "your consumer handles the later records of a key, so redrive cannot stop them: write `order = \"none\"`, or use an HTTP or Rust handler"
     } else {
-        "redrive sees only the failures of a key, so it can neither guard nor park its other records: write `guard = \"none\"` and `while-retrying = \"overtake\"`"
+        "redrive sees only the failures of a key, so it cannot order its other records: write `order = \"none\"`"
     };
 
     let guarded = if order.keeps_state() {

@@ -1,7 +1,9 @@
 //! Parses the keys of `[pipeline.NAME.order]` that control which records are held, and for how
 //! long.
 
-use super::{FIRST, GAP_TIMEOUT, Guard, HELD_BYTES, HELD_PER_KEY, ON_EXHAUSTED, WHILE_RETRYING};
+use super::{
+    FIRST, GAP_TIMEOUT, GUARD, Guard, HELD_BYTES, HELD_PER_KEY, ON_EXHAUSTED, WHILE_RETRYING,
+};
 use crate::code::Code;
 use crate::parser::ParseResult;
 use crate::section::{Field, Section};
@@ -19,11 +21,30 @@ pub(super) fn first(field: &Field<'_>) -> ParseResult<First> {
     Ok(First::At(Version(field.number(&(0..=i64::MAX))?)))
 }
 
+/// Parses `on-exhausted`, which has one value left.
+pub(super) fn on_exhausted(field: &Field<'_>) -> ParseResult<()> {
+    if field.is_word("follow") {
+        let message = format!("`{}`: `follow` is no longer supported", field.path);
+        let hint = "write `order = \"strict\"`, which holds a key's later records until its dead letter is replayed or closed, or remove this key to let them continue";
+        return Err(field.report(Code::UnknownWord, message, hint));
+    }
+    field.word(&[("continue", ())])
+}
+
 /// Parses how later records of a key are treated while an earlier one is retrying, and the limits
-/// on held records.
-pub(super) fn read(section: &Section<'_>, guard: Guard) -> (WhileRetrying, HeldBounds) {
+/// on held records. `default` applies if neither that nor a guard is set.
+pub(super) fn read(
+    section: &Section<'_>,
+    guard: Guard,
+    default: WhileRetrying,
+) -> (WhileRetrying, HeldBounds) {
     ON_EXHAUSTED.read(section);
-    let parks = WHILE_RETRYING.read(section);
+    let default = match GUARD.field(section) {
+        Some(_) => WhileRetrying::Overtake,
+        None => default,
+    };
+    let retrying = WHILE_RETRYING.read_or(section, default);
+    let parks = retrying == WhileRetrying::Park;
     let bounds = read_bounds(section);
     let is_contiguous = guard == Guard::Contiguous;
     if is_contiguous
@@ -48,7 +69,7 @@ pub(super) fn read(section: &Section<'_>, guard: Guard) -> (WhileRetrying, HeldB
         .filter_map(|(name, _)| section.own_field(name));
     for field in ineffective {
         let message = format!("`{}` has no effect because no records are held", field.path);
-        let hint = "add `while-retrying = \"park\"`, or remove this key";
+        let hint = "set `while-retrying = \"park\"`, or remove this key";
         field.report_key(Code::NeedsHolding, message, hint);
     }
     if !is_contiguous {
@@ -64,11 +85,6 @@ pub(super) fn read(section: &Section<'_>, guard: Guard) -> (WhileRetrying, HeldB
             field.report_key(Code::NeedsContiguous, message, hint);
         }
     }
-    let retrying = if parks && !is_contiguous {
-        WhileRetrying::Park
-    } else {
-        WhileRetrying::Overtake
-    };
     (retrying, bounds)
 }
 

@@ -1,4 +1,4 @@
-//! Reports the settings that `order.guard = "strict"` ignores or contradicts.
+//! Reports the settings that `order = "strict"` ignores or contradicts.
 
 use super::{
     FIRST, GAP_TIMEOUT, GUARD_KEYS, HELD_PER_KEY, KEY, ON_EXHAUSTED, WHILE_RETRYING, guard_field,
@@ -6,7 +6,7 @@ use super::{
 use crate::code::Code;
 use crate::retry::EXPIRES_AFTER;
 use crate::section::{Field, Section};
-use redrive_core::config::policy::OrderKey;
+use redrive_core::config::policy::{OrderKey, WhileRetrying};
 
 /// Checks the `order` table.
 pub(crate) fn check_keys(order: &Section<'_>, key: &OrderKey) {
@@ -26,7 +26,7 @@ pub(crate) fn check_keys(order: &Section<'_>, key: &OrderKey) {
         field.report_key(Code::NoEffect, message, hint);
     }
     if let Some(field) = lookup(WHILE_RETRYING.name())
-        && !WHILE_RETRYING.read(order)
+        && WHILE_RETRYING.read(order) == Some(WhileRetrying::Overtake)
     {
         report(
             &field,

@@ -94,7 +94,7 @@ fn omitted_keys_have_the_documented_defaults() {
     assert_eq!(http(&pipeline).concurrency, 64);
     assert_eq!(
         (&policy.order, policy.order.stale_output()),
-        (&OrderMode::None.into(), None)
+        (&OrderPolicy::default(), None)
     );
     assert!(http(&pipeline).token.is_none() && http(&pipeline).headers.is_empty());
 }

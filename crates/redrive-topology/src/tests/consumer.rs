@@ -26,6 +26,15 @@ fn a_source_is_copied_and_no_glob_matches_the_return_topic() {
 }
 
 #[test]
+fn a_consumer_is_unordered_unless_it_asks_for_an_order() {
+    for keys in ["", "order = 'none'", "order.key = 'partition'"] {
+        let text = text(&format!("source = 'dlt'\n{keys}"));
+        let topology = Topology::compile(&text, "t.toml", &Given).unwrap();
+        assert!(!topology.pipelines[0].policy.order.keeps_state(), "{keys}");
+    }
+}
+
+#[test]
 fn settings_that_cannot_work_are_refused() {
     for (keys, message) in [
         (
@@ -33,7 +42,9 @@ fn settings_that_cannot_work_are_refused() {
             "order` cannot work",
         ),
         ("order.while-retrying = 'park'", "order` cannot work"),
-        ("order.guard = 'strict'", "redrive cannot stop them"),
+        ("order = 'key'", "write `order = \"none\"`"),
+        ("[defaults]\norder = 'key'", "`defaults.order` cannot work"),
+        ("order = 'strict'", "redrive cannot stop them"),
         ("output = 'out'", "output` cannot work"),
         ("tenants.key.header = 't'", "tenants` cannot work"),
         ("due.header = 'at'", "due` cannot work"),

@@ -36,7 +36,8 @@ pub fn read_order(
         ingest::join_key(Arc::make_mut(envelope), policy);
     }
     let order = &policy.order;
-    if !order.keeps_state() {
+    // In these modes, a record without a key is handled, and has no order.
+    if matches!(order.mode, OrderMode::None | OrderMode::Key) {
         return Ok(());
     }
     if order.key_of(envelope).is_none() {

@@ -349,8 +349,22 @@ fn a_version_is_checked_when_it_is_released() {
 }
 
 #[test]
-fn a_record_without_a_key_is_a_dead_letter() {
+fn records_without_a_key_are_handled_and_overtake_each_other() {
     let mut fixture = GuardFixture::new(parking());
+    fixture.fetch(Lane::Source, record(0, ""));
+    fixture.run(|_| fails(Class::Transient));
+    fixture.fetch(Lane::Source, record(1, ""));
+    fixture.run(echo_offset);
+    fixture.reassign();
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    assert_eq!((fixture.effects(), fixture.dead()), (vec![1, 0], vec![]));
+    assert!(fixture.keys().blockers.is_empty());
+}
+
+#[test]
+fn under_a_guard_a_record_without_a_key_is_a_dead_letter() {
+    let mut fixture = GuardFixture::new(guarded(latest_parked()));
     fixture.fetch(Lane::Source, record(0, ""));
     fixture.run(echo_offset);
     assert_eq!(fixture.dead(), [("no-key".to_owned(), 0)]);

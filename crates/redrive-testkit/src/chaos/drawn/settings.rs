@@ -159,7 +159,7 @@ fn order(order: &OrderPolicy, keys: &mut Keys) {
             }
         }
     }
-    if order.parks() {
+    if order.parks() && order.is_guarded() {
         keys.text("order.while-retrying", "park");
     }
     if order.holds() {
