@@ -194,7 +194,8 @@ impl RetryTimeline {
         }
     }
 
-    fn describe(&self, deadline: Duration, lines: &mut Lines) {
+    fn describe(&self, policy: &Policy, lines: &mut Lines) {
+        let deadline = policy.deadline;
         let ends_early = self.ended_by == Reason::Exhausted
             && !self.waits.is_empty()
             && self.longest_wait < deadline / 2;
@@ -208,8 +209,13 @@ impl RetryTimeline {
         let most = format!("{attempts}, {executions}; {wait} of waiting, deadline {deadline}");
         lines.add("at most", most);
         if ends_early {
+            let cost = if policy.order.holds() {
+                ", while the later records of the key wait"
+            } else {
+                ""
+            };
             let note = format!(
-                "retries end after {wait}; `last-tier-repeats = \"until-deadline\"` continues them for {deadline}"
+                "retries end after {wait}; `last-tier-repeats = \"until-deadline\"` continues them for {deadline}{cost}"
             );
             lines.add("note", note);
         }
@@ -292,7 +298,7 @@ fn describe_pipeline(pipeline: &Pipeline) -> Lines {
     lines.add_each("forgets", order::describe_expiry(&policy.order));
     lines.add_each("warning", order::warning(&policy.order));
     lines.add("ids", identity::describe(pipeline.id_basis()));
-    RetryTimeline::of(pipeline).describe(policy.deadline, &mut lines);
+    RetryTimeline::of(pipeline).describe(policy, &mut lines);
     failure::describe(pipeline, &mut lines);
     lines
 }

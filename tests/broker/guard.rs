@@ -114,7 +114,7 @@ fn order_of(case: &Value) -> String {
                 "guard = \"contiguous\"\nversion = {{ header = \"rev\" }}\ngap-timeout = \"{gap}\"\n"
             )
         }
-        _ => String::new(),
+        _ => "guard = 'none'".to_owned(),
     }
 }
 

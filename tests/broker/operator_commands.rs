@@ -139,7 +139,7 @@ fn check_pause_survives(draft: &TopologyBuilder) {
 
 #[test]
 fn a_pause_survives_a_kill_and_the_loss_of_group_offsets_without_a_guard() {
-    check_pause_survives(&draft());
+    check_pause_survives(&draft().order("guard = 'none'"));
 }
 
 #[test]
@@ -244,7 +244,9 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
 #[test]
 fn a_worker_without_a_new_partition_gets_less_of_the_rate_when_the_source_grows() {
     let draft = draft().key("limits.rate", "'60/s'").workers("threads", "2");
-    let draft = draft.property("topic.metadata.refresh.interval.ms", "'1000'");
+    let draft = draft
+        .order("guard = 'none'")
+        .property("topic.metadata.refresh.interval.ms", "'1000'");
     let fixture = TestPipeline::of(&draft);
     let _process = Binary::run(&fixture.text, 0);
     wait_for_rates(&fixture, &[30.0, 30.0]);

@@ -160,7 +160,11 @@ fn a_key_resumes_when_its_retry_copy_was_deleted() {
 fn removing_order_blocks_a_task_with_held_records_and_restoring_it_loses_nothing() {
     let parking = stopped();
     send(&parking, "k", &["c"]);
-    let without = parking.draft.clone().order("").text(parking.kafka);
+    let without = parking
+        .draft
+        .clone()
+        .order("guard = 'none'")
+        .text(parking.kafka);
     let (process, log) = Binary::run_captured(&without, 0);
     eventually("the log reports why the task waits", || {
         log.contents()

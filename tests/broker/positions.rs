@@ -27,7 +27,9 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, values: std::ops::R
 #[test]
 fn latest_applies_only_to_the_first_start_and_new_partitions_start_at_earliest() {
     let kafka = Kafka::shared();
-    let draft = TopologyBuilder::new(kafka, 1).start("\"latest\"");
+    let draft = TopologyBuilder::new(kafka, 1)
+        .order("guard = 'none'")
+        .start("\"latest\"");
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..100);

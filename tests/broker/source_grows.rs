@@ -1,5 +1,5 @@
-//! The source gains partitions before redrive's internal topics do. Existing tasks continue, and
-//! new tasks report that they are blocked.
+//! The source of a pipeline without an order gains partitions before redrive's internal topics do.
+//! Existing tasks continue, and new tasks report that they are blocked.
 
 use redrive_topology::model::Pipeline;
 
@@ -29,6 +29,7 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, numbers: std::ops::
 
 fn draft(kafka: &Kafka, probes: &Probes) -> TopologyBuilder {
     let draft = TopologyBuilder::new(kafka, 2)
+        .order("guard = 'none'")
         .tiers(&["1s"])
         .fail("fails", Some(1), "transient");
     draft

@@ -133,6 +133,7 @@ impl Trial {
                 {BROKEN}
                 {{ key-prefix = 'flaky', attempts = 1, class = 'transient', reason = 'flaky' }},
             ]
+            order = 'none'
             retry.tiers = ['100ms', '1h']
             topics.names.'retry.100ms' = '{app}-retry'
             workers.transaction-timeout = '4m'"

@@ -229,7 +229,7 @@ mod full {
 
     #[test]
     fn a_new_partition_of_a_paused_pipeline_is_paused() {
-        let scene = Scene::new(1, "");
+        let scene = Scene::new(1, "guard = 'none'");
         let _process = scene.run();
         scene.send(1, 1);
         scene.assert_rows(KEYS, 1);

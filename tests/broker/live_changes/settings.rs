@@ -5,7 +5,7 @@ use crate::process::eventually;
 
 #[test]
 fn a_retry_from_before_the_guard_does_not_overwrite_a_later_record() {
-    let mut scene = Scene::new(1, "");
+    let mut scene = Scene::new(1, "guard = 'none'");
     let process = scene.run();
     scene.fail_first_revision(1);
     process.end();

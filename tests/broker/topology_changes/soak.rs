@@ -160,7 +160,11 @@ fn each_source_keeps_its_own_position_and_finished_offsets() {
 fn a_new_order_key_is_refused_even_after_a_run_without_the_guard() {
     let test = guarded();
     test.produce([("k", "{}")]);
-    run_until(&test, &test.changed(|draft| draft.order("")), 2);
+    run_until(
+        &test,
+        &test.changed(|draft| draft.order("guard = 'none'")),
+        2,
+    );
     let order = format!("{BY_REV}\nkey.json = '/id'\nco-partitioned = true");
     assert_refused(
         &test,

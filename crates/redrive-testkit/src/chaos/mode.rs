@@ -116,9 +116,9 @@ workers.commit-order = '{commit_order}'
     /// The keys of the table `order`.
     const fn order(self) -> &'static str {
         match self {
-            Self::InOrder | Self::Unguarded | Self::Drawn(_) => "",
+            Self::InOrder | Self::Unguarded => "order = \"none\"",
             Self::Tenants(lossy) => Self::Lossy(lossy).order(),
-            Self::Park | Self::Lossy(Lossy::Park) => "order.while-retrying = \"park\"",
+            Self::Park | Self::Lossy(Lossy::Park) | Self::Drawn(_) => "",
             Self::Latest | Self::Lossy(Lossy::Latest | Lossy::LatestInBatches) => {
                 "order.guard = \"latest\"\norder.version = { header = \"rev\" }"
             }
