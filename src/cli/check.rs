@@ -11,6 +11,7 @@ use crate::cli::check::footprint::TopicSummary;
 use crate::cli::check::lines::Lines;
 use crate::cli::per_pipeline::PerPipeline;
 use crate::cli::pipeline_of;
+use redrive_core::config::policy::Policy;
 use redrive_core::failure::classify::Classified;
 use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::position::TopicName;
