@@ -180,7 +180,7 @@ fn notes(
              `ca-file`, `cert-file` or `proxy` that it needs",
         ),
         (
-            policy.order.holds() && !policy.order.is_guarded(),
+            policy.order.is_strict(),
             "earlier records of the key were not consulted; a worker might hold this record behind them",
         ),
         (

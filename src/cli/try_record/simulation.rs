@@ -184,9 +184,10 @@ impl Worker {
         start: Timestamp,
     ) -> Self {
         let mut policy = Arc::clone(policy);
-        // Without the state of its key, a retry or a replay would count as superseded.
-        let needs_state = policy.order.uses_offsets() || policy.order.mode == OrderMode::Key;
-        if needs_state && unread.0 != Lane::Source {
+        // Without the state of its key and the source, a retry or a replay would count as superseded.
+        let needs_history = policy.order.uses_offsets() && unread.0 != Lane::Source
+            || policy.order.stops_overtaken_replays() && unread.0 == Lane::Replay;
+        if needs_history {
             Arc::make_mut(&mut policy).order.mode = OrderMode::None;
         }
         // The responder sends the record as a batch of one.
