@@ -196,6 +196,9 @@ fn play(case: &Value, handler: &str) {
         .filter(|reason| reason.is_string());
     let gaps = numbers("quarantined").into_iter().map(|_| "version-gap");
     let mut reasons: Vec<&str> = conflicts.map(|_| "version-conflict").chain(gaps).collect();
+    let verdicts = case["verdicts"].as_array().unwrap().iter();
+    let early = verdicts.filter(|verdict| *verdict == "BEFORE_FIRST");
+    reasons.extend(early.map(|_| "version-before-first"));
     reasons.sort_unstable();
     let letters = || kafka.read(pipeline(&topology).dead_letter.name.as_str());
     eventually("all held records have their fate", || {

@@ -5,9 +5,20 @@ use std::fs;
 use std::path::Path;
 
 /// A module may use only those after it.
-const CORE: [&str; 12] = [
-    "lib", "worker", "operator", "state", "redact", "retry", "ingest", "config", "failure",
-    "record", "time", "text",
+const CORE: [&str; 13] = [
+    "lib",
+    "admission",
+    "worker",
+    "operator",
+    "state",
+    "redact",
+    "retry",
+    "ingest",
+    "config",
+    "failure",
+    "record",
+    "time",
+    "text",
 ];
 
 /// A module may use only those after it.

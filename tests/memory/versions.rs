@@ -30,10 +30,7 @@ fn key(number: u64) -> [u8; 24] {
 }
 
 fn entry(number: u64) -> Entry {
-    Entry {
-        version: Version(i64::try_from(number).unwrap()),
-        tag: number,
-    }
+    Entry::new(Version(i64::try_from(number).unwrap()), number)
 }
 
 fn table() -> VersionTable {

@@ -2,6 +2,7 @@
 //!
 //! The modules depend one way. `docs/internals/architecture.md` lists them in that order.
 
+pub mod admission;
 pub mod config;
 pub mod failure;
 pub mod ingest;

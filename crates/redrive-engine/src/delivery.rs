@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::admission::ReadAs;
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::classify::Classified;
@@ -209,6 +210,14 @@ pub(crate) enum ReadFrom {
 impl ReadFrom {
     pub(crate) fn is_source_record(self, lane: Lane) -> bool {
         lane == Lane::Source || self.deferred_at().map(Section::of) == Some(Section::Source)
+    }
+
+    pub(crate) fn read_as(self, lane: Lane) -> ReadAs {
+        match self {
+            Self::Held(_) => ReadAs::Held,
+            Self::Lane | Self::Deferred(_) if self.is_source_record(lane) => ReadAs::Source,
+            Self::Lane | Self::Deferred(_) => ReadAs::Copy,
+        }
     }
 
     pub(crate) const fn held_position(self) -> Option<i64> {

@@ -534,7 +534,11 @@ pub(crate) const fn counts_as_flood(envelope: &Envelope, fate: &Disposition) -> 
     envelope.life.replay.is_none()
         && !matches!(
             verdict.reason,
-            Reason::Cancelled | Reason::VersionConflict | Reason::VersionGap | Reason::Expired
+            Reason::Cancelled
+                | Reason::VersionBeforeFirst
+                | Reason::VersionConflict
+                | Reason::VersionGap
+                | Reason::Expired
         )
 }
 

@@ -9,7 +9,7 @@ use super::lives::Origin;
 use super::{Ends, Part, Report, Role, Rules};
 
 /// Reasons of dead letters that were not delivered when they got them.
-const UNDELIVERED: [&str; 13] = [
+const UNDELIVERED: [&str; 14] = [
     "bad-control-header",
     "bad-header-name",
     "cancelled",
@@ -21,6 +21,7 @@ const UNDELIVERED: [&str; 13] = [
     "no-version",
     "predecessor-dead",
     "unknown-schema",
+    "version-before-first",
     "version-conflict",
     "version-gap",
 ];

@@ -50,10 +50,11 @@ impl GuardSeries {
             Fate::Hold => self.deferred.as_ref(),
             Fate::Drop(Dropped::Duplicate) => Some(&self.duplicate),
             Fate::Drop(Dropped::Stale) => Some(&self.stale),
-            Fate::DeadLetter(verdict) => {
-                matches!(verdict.reason, Reason::VersionConflict | Reason::VersionGap)
-                    .then_some(&self.quarantined)
-            }
+            Fate::DeadLetter(verdict) => matches!(
+                verdict.reason,
+                Reason::VersionBeforeFirst | Reason::VersionConflict | Reason::VersionGap
+            )
+            .then_some(&self.quarantined),
             Fate::Drop(Dropped::Withdrawn | Dropped::Overtaken)
             | Fate::Retry(_)
             | Fate::Hop

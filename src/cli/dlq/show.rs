@@ -11,6 +11,7 @@ use crate::cli::fields::Fields;
 use crate::cli::output::prefixed;
 use crate::cli::table;
 use redrive_core::record::cdc::PARTIAL_ROW;
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::PREFIX;
 use redrive_core::redact::{BytesView, Redaction};
 use redrive_core::text::count::counted;
@@ -128,6 +129,13 @@ fn next_command(details: CaseDetails, topic: Option<&str>) -> (&'static str, Opt
             if letter.is_some_and(|line| line.full_reason() == PARTIAL_ROW) =>
         {
             ("dlq replay --key KEY", None)
+        }
+        (None, Some(("open" | "claimed", _)))
+            if letter.is_some_and(|line| {
+                line.full_reason() == Reason::VersionBeforeFirst.to_string()
+            }) =>
+        {
+            ("dlq replay --force-version", Some(case))
         }
         (None, Some(("open" | "claimed", _))) => ("dlq replay", Some(case)),
         (None, Some(("cancelled", _))) => ("dlq reopen", Some(case)),

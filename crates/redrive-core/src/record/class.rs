@@ -107,6 +107,8 @@ pub enum Reason {
     VersionConflict,
     /// The preceding versions did not arrive within the gap timeout.
     VersionGap,
+    /// The version is older than the first one of its key, and no operator has skipped it.
+    VersionBeforeFirst,
     /// The record was held behind a record of the same key that was dead-lettered. Only releases up
     /// to 0.5.0 write it.
     PredecessorDead,
@@ -256,6 +258,7 @@ impl fmt::Display for Reason {
             Self::NoVersion => "no-version",
             Self::VersionConflict => "version-conflict",
             Self::VersionGap => "version-gap",
+            Self::VersionBeforeFirst => "version-before-first",
             Self::PredecessorDead => "predecessor-dead",
             Self::DecodeFailed => "decode-failed",
             Self::UnknownSchema => "unknown-schema",
@@ -289,6 +292,7 @@ impl FromStr for Reason {
             "no-version" => Self::NoVersion,
             "version-conflict" => Self::VersionConflict,
             "version-gap" => Self::VersionGap,
+            "version-before-first" => Self::VersionBeforeFirst,
             "predecessor-dead" => Self::PredecessorDead,
             "decode-failed" => Self::DecodeFailed,
             "unknown-schema" => Self::UnknownSchema,

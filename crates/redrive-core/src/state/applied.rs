@@ -14,6 +14,8 @@ pub(super) const APPLIED: &[u8] = b"v";
 const APPLIED_FORMAT: u8 = 1;
 /// The format with a trailing record key.
 const KEYED_FORMAT: u8 = 2;
+/// The format of a key with skipped versions. It ends with their start and an optional record key.
+const SKIPPED_FORMAT: u8 = 3;
 
 /// A key's applied version. It borrows from the entry, because a restore reads millions and keeps
 /// little of each.
@@ -24,6 +26,9 @@ pub struct Applied<'a> {
     pub version: Version,
     /// The first version of the sequence. `None` unless the guard is `contiguous`.
     pub first: Option<Version>,
+    /// See [`Entry::skipped_from`](crate::state::guard::Entry::skipped_from). Releases up to 0.5.0 did
+    /// not store it.
+    pub skipped_from: Option<Version>,
     /// The [fingerprint](crate::state::guard::fingerprint) of the applied value.
     pub fingerprint: u64,
     /// When it was applied.
@@ -63,10 +68,10 @@ impl<'a> Applied<'a> {
             .map_or(0, |key| size_of::<u32>() + key.len());
         // With spare capacity, `freeze` would allocate again.
         let mut value = BytesMut::with_capacity(FIXED + self.topic.len() + first_size + key_size);
-        value.put_u8(if self.record_key.is_some() {
-            KEYED_FORMAT
-        } else {
-            APPLIED_FORMAT
+        value.put_u8(match (self.skipped_from, self.record_key) {
+            (Some(_), _) => SKIPPED_FORMAT,
+            (None, Some(_)) => KEYED_FORMAT,
+            (None, None) => APPLIED_FORMAT,
         });
         value.put_i64(self.version.0);
         put_optional(&mut value, self.first.map(|first| first.0));
@@ -75,6 +80,10 @@ impl<'a> Applied<'a> {
         put_part(&mut value, self.topic.as_bytes());
         value.put_i32(self.partition.0);
         value.put_i64(self.offset.0);
+        if let Some(from) = self.skipped_from {
+            value.put_i64(from.0);
+            value.put_u8(u8::from(self.record_key.is_some()));
+        }
         if let Some(key) = self.record_key {
             put_part(&mut value, key);
         }
@@ -83,7 +92,7 @@ impl<'a> Applied<'a> {
 
     pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
         let mut rest = PartReader(value);
-        let [format @ (APPLIED_FORMAT | KEYED_FORMAT)] = rest.array()? else {
+        let [format @ (APPLIED_FORMAT | KEYED_FORMAT | SKIPPED_FORMAT)] = rest.array()? else {
             return None;
         };
         let version = Version(rest.i64()?);
@@ -93,14 +102,15 @@ impl<'a> Applied<'a> {
         let topic = str::from_utf8(rest.part()?).ok()?;
         let partition = Partition(i32::from_be_bytes(rest.array()?));
         let offset = Offset(rest.i64()?);
-        let record_key = if format == KEYED_FORMAT {
-            Some(rest.part()?)
-        } else {
-            None
+        let (skipped_from, record_key) = match format {
+            SKIPPED_FORMAT => (Some(Version(rest.i64()?)), rest.optional(PartReader::part)?),
+            KEYED_FORMAT => (None, Some(rest.part()?)),
+            _ => (None, None),
         };
         rest.0.is_empty().then_some(Self {
             version,
             first,
+            skipped_from,
             fingerprint,
             at,
             topic,

@@ -264,7 +264,28 @@ impl<'a> KeyHistory<'a> {
             .records
             .iter()
             .filter(|record| self.has_succeeded(record) && follows(record));
-        later.chain(unproven).map(|record| record.offset).collect()
+        // The guard makes dead letters of these. They change no version, so nothing follows them.
+        let rejected = self
+            .records
+            .iter()
+            .filter(|record| record.proof == Proof::Missing && self.precedes_sequence(record));
+        let all = later.chain(unproven).chain(rejected);
+        all.map(|record| record.offset).collect()
+    }
+
+    /// Whether a record is older than the versions that a contiguous guard knows as applied or skipped.
+    fn precedes_sequence(&self, record: &MirroredRecord) -> bool {
+        let skipped_from = self.stored.and_then(|stored| stored.skipped_from);
+        let start = skipped_from
+            .or(self.stored_first())
+            .or(self.first_version());
+        self.is_contiguous() && record.version.is_some_and(|version| Some(version) < start)
+    }
+
+    /// After a switch from another guard, the sequence starts at the applied version.
+    fn stored_first(&self) -> Option<Version> {
+        self.stored
+            .map(|stored| stored.first.unwrap_or(stored.version))
     }
 
     /// Under `latest`, a tombstone without a version takes the one after its predecessor's.
@@ -341,7 +362,10 @@ impl<'a> KeyHistory<'a> {
                 .iter()
                 .filter(|record| self.has_succeeded(record));
             let lowest = succeeded.filter_map(|record| record.version).min();
-            self.first_version().or(lowest).unwrap_or(version)
+            let kept = self
+                .stored_first()
+                .filter(|first| first.before() <= Some(version));
+            kept.or(self.first_version()).or(lowest).unwrap_or(version)
         });
         if first.and_then(Version::before) > Some(version) {
             return None;
@@ -351,6 +375,10 @@ impl<'a> KeyHistory<'a> {
         Some(Applied {
             version,
             first,
+            skipped_from: self
+                .stored
+                .filter(|stored| first.is_some() && stored.first == first)
+                .and_then(|stored| stored.skipped_from),
             fingerprint: fingerprint
                 .or(record.map(|record| record.fingerprint))
                 .unwrap_or(0),

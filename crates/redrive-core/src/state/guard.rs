@@ -1,8 +1,7 @@
-//! Per-key ordering by version: tracks the applied versions and checks incoming ones.
+//! Per-key ordering by version: reads versions, and tracks the applied ones.
 
 pub mod extract;
 mod hash;
-pub mod judge;
 mod source_position;
 mod table;
 

@@ -327,17 +327,21 @@ impl Keys {
             Some(Applied {
                 version,
                 first,
+                skipped_from,
                 fingerprint,
                 ..
             }) => {
                 // After a switch from another guard, the sequence starts at the applied version.
-                let counts = self.order.mode.is_contiguous();
-                let tag = if counts {
-                    first.unwrap_or(version).as_tag()
+                let entry = if self.order.mode.is_contiguous() {
+                    Entry {
+                        version,
+                        tag: first.unwrap_or(version).as_tag(),
+                        skipped_from,
+                    }
                 } else {
-                    fingerprint
+                    Entry::new(version, fingerprint)
                 };
-                self.versions.set(hash, Entry { version, tag });
+                self.versions.set(hash, entry);
             }
             None => drop(self.versions.remove(hash)),
         }

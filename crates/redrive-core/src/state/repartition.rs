@@ -232,8 +232,8 @@ impl<'a> KeyEntries<'a> {
         let collides = neighbours.any(|((on, position, ..), (other, next, ..))| {
             on != other && (!counts || position == next)
         });
-        // A held version before the start of the sequence would be dropped as stale without ever
-        // being applied. One within the sequence is a duplicate.
+        // A held version before the start of the sequence would never be applied.
+        // One within the sequence is a duplicate.
         let is_passed = self.newest().is_some_and(|(at, applied)| {
             counts
                 && self.held.iter().any(|(on, position, ..)| {

@@ -24,6 +24,7 @@ fn counted() -> Applied<'static> {
         record_key: None,
         version: Version(12),
         first: Some(Version(10)),
+        skipped_from: None,
         fingerprint: fingerprint(Some(b"paid")),
         at: Timestamp::from_millis(1_700_000_000_000),
         topic: "orders",
@@ -108,6 +109,23 @@ fn an_applied_version_is_read_in_every_format_and_written_in_the_newest() {
     assert_eq!(latest().to_bytes(), LATEST);
     assert_eq!(applied_key(b"a\0\xff"), APPLIED_KEY);
     assert_eq!(counted().origin().to_string(), "orders/3/100");
+}
+
+#[test]
+fn the_start_of_skipped_versions_is_stored_after_the_released_fields() {
+    for (record_key, tail) in [
+        (None, &b"\0"[..]),
+        (Some(&b"r"[..]), &b"\x01\0\0\0\x01r"[..]),
+    ] {
+        let applied = Applied {
+            skipped_from: Some(Version(7)),
+            record_key,
+            ..counted()
+        };
+        let bytes = [&[3][..], &COUNTED[1..], &7_i64.to_be_bytes()[..], tail].concat();
+        assert_eq!(applied.to_bytes(), bytes);
+        assert_eq!(Applied::read(&bytes), Some(applied));
+    }
 }
 
 #[test]

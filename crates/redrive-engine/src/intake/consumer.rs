@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use redrive_core::admission::Inspection;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::record::Record;
@@ -15,7 +16,7 @@ use redrive_core::state::returns::history;
 use redrive_core::worker::consumer::{NO_PAYLOAD, OLD_ORIGIN, OTHER_GROUP, UNMATCHED_RETURN};
 use redrive_core::worker::event::Dropped;
 
-use super::decode::{Admission, Inspection, dead_letter, decode_source};
+use super::decode::{Admission, dead_letter, decode_source};
 use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::{self, Dispatcher};

@@ -5,22 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::failure::classify::classify_undecodable;
+use redrive_core::admission::{Inspection, Intake};
 use redrive_core::ingest::{self, Defect, NoOperationId};
 use redrive_core::operator::control::Reply;
 use redrive_core::record::Record;
 use redrive_core::record::class::{Class, Reason, Verdict};
-use redrive_core::record::completeness::Completeness;
-use redrive_core::record::decoded::{
-    DecodeError, Decoded, Decoding, Undecodable, fields_in, schema_id_in,
-};
+use redrive_core::record::decoded::{Decoding, fields_in};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::{self, BadControlHeader, TierRecord, input};
 use redrive_core::record::position::{Lane, Origin};
 use redrive_core::record::replay::{Replay, ReplayKind};
 use redrive_core::retry;
 use redrive_core::state::deferred::Section;
-use redrive_core::state::guard::extract;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Dropped;
 
@@ -65,24 +61,6 @@ pub(super) enum Admission {
     },
 }
 
-/// What the codec has found out about a record.
-pub(super) struct Inspection {
-    pub(super) decoding: Decoding,
-    /// Whether the filter excludes it.
-    pub(super) is_filtered: bool,
-}
-
-impl Inspection {
-    /// Takes the decoded fields out of the record.
-    pub(super) fn take(task: &Task, lane: Lane, record: &mut Record) -> Self {
-        let state = task.lane(lane);
-        Self {
-            decoding: record.decoded.take(),
-            is_filtered: state.is_some_and(|state| state.filtered.contains(&record.offset)),
-        }
-    }
-}
-
 impl Admission {
     pub(super) const fn is_deferral(&self) -> bool {
         matches!(
@@ -109,6 +87,15 @@ impl Admission {
     }
 }
 
+/// Takes the decoded fields out of a record.
+pub(super) fn take_inspection(task: &Task, lane: Lane, record: &mut Record) -> Inspection {
+    let state = task.lane(lane);
+    Inspection {
+        decoding: record.decoded.take(),
+        is_filtered: state.is_some_and(|state| state.filtered.contains(&record.offset)),
+    }
+}
+
 pub(super) fn decode(
     task: &mut Task,
     id: DeliveryId,
@@ -127,7 +114,7 @@ pub(super) fn decode(
     let mut change = None;
     let admission = match id.lane {
         Lane::Source => {
-            let found = Inspection::take(task, Lane::Source, &mut record);
+            let found = take_inspection(task, Lane::Source, &mut record);
             if cx.policy.consumer.is_some() {
                 let admission;
                 (admission, change) =
@@ -327,66 +314,9 @@ pub(super) fn first_delivery(
     found: Inspection,
     cx: &Context<'_>,
 ) -> Admission {
-    if let Some(id) = schema_id_in(&found.decoding) {
-        Arc::make_mut(&mut envelope).schema_id = Some(id);
-    }
-    if let Some(id) = cx.policy.default_id.of(&envelope) {
-        Arc::make_mut(&mut envelope).identity.event_id = Some(id);
-    }
-    match operation_id {
-        _ if found.is_filtered => check_before_delivery(lane, envelope, found, None, cx),
-        Ok(()) => apply_due_header(
-            lane,
-            check_before_delivery(lane, envelope, found, None, cx),
-            cx,
-        ),
-        // An undecodable value has no id either. The decoding error is the one to report.
-        Err(_) if matches!(found.decoding.as_deref(), Some(Err(_))) => {
-            check_before_delivery(lane, envelope, found, None, cx)
-        }
-        Err(missing) => {
-            let verdict = failure::permanent(Reason::NoOperationId);
-            dead_letter(lane, envelope, verdict, missing.to_string(), cx)
-        }
-    }
-}
-
-/// Sends a record with a due time in the future to the tiers, where it waits until then.
-fn apply_due_header(lane: Lane, admission: Admission, cx: &Context<'_>) -> Admission {
-    let Some(name) = &cx.policy.due else {
-        return admission;
-    };
-    let Admission::Deliver { envelope, .. } = admission else {
-        return admission;
-    };
-    let now = cx.now.wall;
-    match headers::read_source_due_time(&envelope.foreign, name, now) {
-        Ok(due) => {
-            let hop = |due: Timestamp| {
-                let tier = retry::hop(&cx.policy.schedule, due.since(now))?;
-                Some(Disposition::Hop { tier, due })
-            };
-            match due.filter(|due| *due > now).and_then(hop) {
-                Some(fate) => Admission::Settle { envelope, fate },
-                None => Admission::Deliver {
-                    envelope,
-                    due: None,
-                },
-            }
-        }
-        Err(bad) => {
-            let detail = format!(
-                "{bad}: it takes seconds or milliseconds since 1970 as text, or RFC 3339, at most 366 days ahead"
-            );
-            dead_letter(
-                lane,
-                envelope,
-                failure::poison(Reason::BadControlHeader),
-                detail,
-                cx,
-            )
-        }
-    }
+    let intake =
+        Intake::of_first_delivery(cx.policy, &mut envelope, operation_id, &found, cx.now.wall);
+    admission_of(intake, lane, envelope, None, cx)
 }
 
 fn decode_retry(
@@ -434,7 +364,7 @@ fn decode_retry(
         None if !remaining.is_zero() => Admission::Wait { record, remaining },
         Some(_) | None => {
             let due = Some(due.max(earliest_due_in_tier));
-            let found = Inspection::take(task, lane, &mut record);
+            let found = take_inspection(task, lane, &mut record);
             check_before_delivery(lane, Arc::new(envelope), found, due, cx)
         }
     }
@@ -508,7 +438,7 @@ pub(super) fn bad_control_header(
     dead_letter(lane, Arc::new(envelope), verdict, bad.to_string(), cx)
 }
 
-/// Applies the filter. A record that it excludes need not have what the pipeline requires of others.
+/// Admits a record that had its first delivery before, and was due at `due`.
 pub(super) fn check_before_delivery(
     lane: Lane,
     mut envelope: Arc<Envelope>,
@@ -516,51 +446,30 @@ pub(super) fn check_before_delivery(
     due: Option<Timestamp>,
     cx: &Context<'_>,
 ) -> Admission {
-    let decoded = match found.decoding.as_deref() {
-        None => None,
-        Some(Ok(decoded)) => Some(decoded),
-        Some(Err(DecodeError::NotYet)) => {
-            let fate = Disposition::Defer;
-            return Admission::Settle { envelope, fate };
-        }
-        // Its key and its version may be outside a value that cannot be decoded.
-        Some(Err(DecodeError::Never(_))) if found.is_filtered => None,
-        Some(Err(DecodeError::Never(Undecodable { detail, reason, .. }))) => {
-            let verdict = classify_undecodable(&cx.policy.failure.rules, reason.clone()).verdict;
-            return dead_letter(lane, envelope, verdict, detail.clone(), cx);
-        }
-    };
-    if cx.policy.partial_rows {
-        Completeness::in_decoding(&found.decoding).set(Arc::make_mut(&mut envelope));
-    }
-    let admission = read_order(lane, envelope, decoded, due, cx);
-    if !found.is_filtered {
-        return admission;
-    }
-    match admission {
-        // Its version must pass the guard, or the next one would wait for it.
-        admission @ Admission::Deliver { .. } if cx.policy.order.mode.is_contiguous() => admission,
-        Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } => {
-            let fate = Disposition::Filtered;
-            Admission::Settle { envelope, fate }
-        }
-        admission @ (Admission::Wait { .. } | Admission::SkipVersions { .. }) => admission,
-    }
+    let intake = Intake::of(cx.policy, &mut envelope, &found);
+    admission_of(intake, lane, envelope, due, cx)
 }
 
-/// Reads the order key and the version. A record that lacks what its guard needs is a dead letter.
-fn read_order(
+fn admission_of(
+    intake: Intake,
     lane: Lane,
-    mut envelope: Arc<Envelope>,
-    decoded: Option<&Decoded>,
+    envelope: Arc<Envelope>,
     due: Option<Timestamp>,
     cx: &Context<'_>,
 ) -> Admission {
-    match extract::read_order(&mut envelope, decoded, cx.policy) {
-        Ok(()) => Admission::Deliver { envelope, due },
-        Err((reason, detail)) => {
-            dead_letter(lane, envelope, failure::permanent(reason), detail, cx)
+    let fate = match intake {
+        Intake::Ready => None,
+        Intake::Delayed(due) => retry::hop(&cx.policy.schedule, due.since(cx.now.wall))
+            .map(|tier| Disposition::Hop { tier, due }),
+        Intake::Undecoded => Some(Disposition::Defer),
+        Intake::Filtered => Some(Disposition::Filtered),
+        Intake::Rejected(verdict, detail) => {
+            return dead_letter(lane, envelope, verdict, detail, cx);
         }
+    };
+    match fate {
+        Some(fate) => Admission::Settle { envelope, fate },
+        None => Admission::Deliver { envelope, due },
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use redrive_core::admission::Inspection;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::ingest;
 use redrive_core::record::Record;
@@ -14,7 +15,7 @@ use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::position::Lane;
 use redrive_core::state::Held;
 
-use super::decode::{self, Admission, Inspection};
+use super::decode::{self, Admission};
 use crate::context::Context;
 use crate::ordering::strict;
 

@@ -17,7 +17,8 @@ use redrive_core::state::source_scan::{SourcePlace, SourceRank};
 use redrive_core::worker::event::Dropped;
 
 use super::decode::{
-    Admission, Inspection, bad_control_header, check_before_delivery, dead_letter, order_key_in,
+    Admission, bad_control_header, check_before_delivery, dead_letter, order_key_in,
+    take_inspection,
 };
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition};
@@ -98,7 +99,7 @@ pub(super) fn decode(
     if let Search::Clear(offset) = search {
         tail::register(task, &mut envelope, offset, cx);
     }
-    let inspection = Inspection::take(task, Lane::Replay, &mut record);
+    let inspection = take_inspection(task, Lane::Replay, &mut record);
     match kind {
         ReplayKind::Import => import(envelope, cx),
         ReplayKind::Cancel(mut detail) => {

@@ -1,30 +1,24 @@
-//! Evaluates a record against the guard when it gets its key.
+//! Asks [`admission::admit`] about a record that gets its key, and carries out the decision.
 //!
 //! The guard compares with the newest version that is committed, or is settled and will be
 //! committed first. Nothing counts as applied before its commit. So a record that failed, was
-//! aborted or was lost with its task is never taken for its own duplicate. Under
-//! `guard = "latest"`, a version below the [attempted version](crate::state::ordering::attempts) of
-//! its key is stale too.
+//! aborted or was lost with its task is never taken for its own duplicate.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{Contiguous, First, Latest, OrderMode, Policy};
-use redrive_core::record::cdc::PARTIAL_ROW;
-use redrive_core::record::class::{Reason, ReasonName};
-use redrive_core::record::completeness::Completeness;
+use redrive_core::admission::{self, Candidate, Decision, Hold, contiguous};
+use redrive_core::config::policy::{First, OrderMode, Policy};
+use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::record::source_key;
 use redrive_core::redact::{masks_versions, shown_version};
-use redrive_core::state::guard::judge::{self, Counted, Judgement};
-use redrive_core::state::guard::{Entry, KeyHash, Precision, Version, fingerprint};
-use redrive_core::state::{Attempts, EarlierFailure};
+use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::worker::event::{Dropped, Part};
 
-use super::tombstone::{self, InferredVersion};
 use super::{strict, tail, write_ahead};
 use crate::context::Context;
 use crate::deferral::Deferral;
@@ -36,8 +30,7 @@ use crate::failure;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::held::gaps::HeldAt;
 use crate::state::ordering::held::{HeldStage, KeyState};
-use crate::state::ordering::offsets::is_current;
-use crate::state::ordering::store::{KeyStore, is_forced};
+use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,11 +47,8 @@ pub(crate) struct Skip {
     pub(crate) to: Version,
 }
 
-enum Decision {
-    /// It goes to the handler as this version.
-    Admit(Option<Version>),
-    /// An operator sends it to the handler, although its version or a newer one is applied.
-    Force,
+/// What happens to a record that the guard does not admit.
+enum Stopped {
     /// It gets this fate. The text is the detail of a dead letter.
     Settle(Disposition, String),
     /// It was released, and is held again at this position.
@@ -98,27 +88,19 @@ pub(super) fn evaluate(
         OrderMode::Latest(_) | OrderMode::Contiguous(_) => store.newest(key, (id.lane, id.offset)),
     };
     pending.follows = follows;
-    align_version(store, key, &mut pending, newest, cx);
     let is_contiguous = store.mode.is_contiguous();
     let lane = pending.read_from.acts_as(id.lane);
-    let source = tombstone::TaskSource {
-        topic: &cx.policy.source,
-        partition: id.partition,
+    let candidate = Candidate {
+        task: id.partition,
         case_floor: task.control.case_floor(),
+        lane,
+        read_as: pending.read_from.read_as(lane),
+        is_filtered: pending.is_filtered,
     };
-    let mut decision = decide(store, key, source, lane, &pending, newest, cx);
-    if let (Decision::Settle(Disposition::DeadLetter(verdict), _), Some(position)) =
-        (&decision, pending.read_from.held_position())
-        && verdict.reason == Reason::VersionGap
-        && may_defer_missing_version(&task.deferral, &pending.envelope, cx.policy)
-    {
-        decision = Decision::HoldAgain(position);
-    }
-    match decision {
-        Decision::Admit(version) => {
-            if version.is_some() && pending.envelope.version != version {
-                Arc::make_mut(&mut pending.envelope).version = version;
-            }
+    let position = pending.read_from.held_position();
+    let known = store.view(key, newest, &pending.envelope, position);
+    let stopped = match admission::admit(cx.policy, &mut pending.envelope, candidate, &known) {
+        Decision::Admit => {
             pending.in_sequence = is_contiguous;
             pending.effect_status =
                 if Some(input::offset(&pending.envelope)) < possible_duplicates_end {
@@ -127,13 +109,25 @@ pub(super) fn evaluate(
                     EffectStatus::NoEffect
                 };
             write_ahead::on_admitted(store, key, lane, &pending.envelope, &cx.policy.order);
+            None
         }
-        Decision::Force => pending.in_sequence = false,
-        Decision::HoldAgain(position) => {
+        Decision::Force => {
+            pending.in_sequence = false;
+            None
+        }
+        Decision::Hold(Hold::Turn) => Some(park(store, key, lane, &pending, cx)),
+        Decision::Hold(Hold::Gap) => await_versions(store, &task.deferral, key, &pending, cx),
+        Decision::Hold(Hold::Tier) => overflow(cx).map(settle_as),
+        Decision::Drop(why) => Some(settle_as(Disposition::Drop(why))),
+        Decision::Reject(reason, detail) => Some(reject(reason, detail)),
+    };
+    match stopped {
+        None => {}
+        Some(Stopped::HoldAgain(position)) => {
             hold_again(task, id, (key, position), &pending.envelope, cx);
             return Evaluation::PassKeyOn;
         }
-        Decision::Settle(fate, detail) => {
+        Some(Stopped::Settle(fate, detail)) => {
             pending.life_before_guard = Some(Box::new(pending.envelope.life.clone()));
             if is_contiguous
                 && matches!(fate, Disposition::Hop { .. })
@@ -164,24 +158,6 @@ pub(super) fn evaluate(
     Evaluation::Dispatch
 }
 
-/// Aligns the version of a record with the highest one of its key, which may have another precision.
-fn align_version(
-    store: &KeyStore,
-    key: KeyHash,
-    pending: &mut ActiveDelivery,
-    newest: Option<Entry>,
-    cx: &Context<'_>,
-) {
-    if let Some(version) = pending.envelope.version
-        && cx.policy.version_precision == Precision::Microseconds
-    {
-        let floor = store.attempts.get(key).and_then(Attempts::floor_version);
-        let highest = floor.max(newest.map(|entry| entry.version));
-        Arc::make_mut(&mut pending.envelope).version =
-            Some(Precision::Microseconds.align(version, highest));
-    }
-}
-
 /// Whether the version that a record waits for may be among the deferred records, or not be copied
 /// because of them.
 fn may_defer_missing_version(deferral: &Deferral, envelope: &Envelope, policy: &Policy) -> bool {
@@ -204,7 +180,7 @@ pub(super) fn is_out_of_sequence(
         return false;
     };
     let (newest, _) = store.newest(key, (id.lane, id.offset));
-    pending.in_sequence && judge::contiguous(rules.first, newest, version) != Counted::Admitted
+    pending.in_sequence && !contiguous::is_next(rules.first, newest, version)
 }
 
 /// Checks an operator's request to count the versions of a key as applied up to `to`. Returns the
@@ -302,7 +278,7 @@ pub(crate) fn skip_for_cancel(
     let Some(source) = task.lane(Lane::Source) else {
         return Ok(None);
     };
-    // That earlier record can also be unfinished in the source. The skip would make it stale.
+    // That earlier record can also be unfinished in the source. The skip would make it a dead letter.
     let offset = input::offset(envelope);
     let is_deferred = |settled: &Settled| {
         settled.fate == Disposition::Defer && order.key_of(&settled.envelope) == Some(key)
@@ -363,253 +339,71 @@ pub(super) fn hold_again(
     cx.outbox.mark_dirty(id.partition);
 }
 
-fn decide(
-    store: &KeyStore,
-    key: KeyHash,
-    source: tombstone::TaskSource<'_>,
-    lane: Lane,
-    pending: &ActiveDelivery,
-    newest: Option<Entry>,
-    cx: &Context<'_>,
-) -> Decision {
-    if !pending.is_filtered && tail::is_overtaken(store, key, &pending.envelope) {
-        return settle_as(Disposition::Drop(Dropped::Overtaken));
-    }
-    if cx.policy.order.is_strict() {
-        return match pending.read_from.held_position() {
-            _ if strict::is_head(store, key, lane, pending) => Decision::Admit(None),
-            Some(position) => Decision::HoldAgain(position),
-            None => settle_as(strict::hold(store, key)),
-        };
-    }
-    if cx.policy.order.parks()
-        && let Some(decision) = decide_parking(store, key, lane, pending, cx)
-    {
-        return decision;
-    }
-    match &cx.policy.order.mode {
-        OrderMode::None | OrderMode::Key | OrderMode::Strict => Decision::Admit(None),
-        OrderMode::Latest(rules) => {
-            let decision = match store.offsets {
-                Some(_) => decide_offset(store, key, lane, newest, &pending.envelope),
-                None => decide_latest(rules, store, key, lane, newest, pending, source),
-            };
-            let is_checked = cx.policy.partial_rows && matches!(decision, Decision::Admit(_));
-            let rejection = is_checked.then(|| reject_partial_row(store, key, newest, pending, cx));
-            rejection.flatten().unwrap_or(decision)
-        }
-        OrderMode::Contiguous(rules) => decide_contiguous(rules, store, key, newest, pending, cx),
-    }
-}
-
-/// Parks a record behind the retries and held records of its key. `None` if it need not wait.
-fn decide_parking(
+/// Places a record that waits for the unfinished records of its key.
+fn park(
     store: &KeyStore,
     key: KeyHash,
     lane: Lane,
     pending: &ActiveDelivery,
     cx: &Context<'_>,
-) -> Option<Decision> {
-    let state = store.held.get(key)?;
+) -> Stopped {
     if let Some(position) = pending.read_from.held_position() {
-        return (!state.blockers.waiting.is_empty()).then_some(Decision::HoldAgain(position));
+        return Stopped::HoldAgain(position);
     }
-    let envelope = &pending.envelope;
-    let uses_offsets = store.offsets.is_some();
-    // After a rewind, a source record can have the position of the retry.
-    let is_source_record = pending.read_from.is_source_record(lane);
-    let is_blocker =
-        state.blockers.waits(&input::position(envelope)) && !(uses_offsets && is_source_record);
-    if is_blocker || !store.would_park(key) {
-        return None;
+    let hold = strict::hold(store, key);
+    if cx.policy.order.is_strict() {
+        return settle_as(hold);
     }
-    if uses_offsets && !is_source_record && envelope.life.replay.is_none() {
-        // Once it is held, a scheduled record would look like one in source order.
-        if !is_current(store, key, lane, envelope) {
-            return None;
-        }
-        return overflow(cx).map(settle_as);
-    }
-    let hold = Disposition::Hold {
-        position: state.next_position(),
-        due: Duration::ZERO,
-    };
     // In a tier, a retry from before the order settings would be passed by the source records that
     // now wait for it.
     let has_room = store.source_waits || store.has_room(key, cx.policy.order.held.per_key);
     // In a tier, a replay would be passed by the later replays of its key. Its lane cannot pause
     // either, because the retry that the key waits for may be expedited or cancelled through it.
-    let may_overflow = !has_room && envelope.life.replay.is_none();
-    Some(settle_as(match lane {
+    let may_overflow = !has_room && pending.envelope.life.replay.is_none();
+    settle_as(match lane {
         Lane::Replay | Lane::Tier(_) if may_overflow => overflow(cx).unwrap_or(hold),
         // Without room the source is paused, but records already read from it are held. If this one
         // stayed in the window, so would all behind it, and the record that its key waits for might
         // depend on one of those.
         Lane::Source | Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => hold,
-    }))
+    })
 }
 
-/// `staged` is the newest uncommitted success of the key.
-fn decide_offset(
+/// Places a version whose predecessors are missing. `None` if the record has no version.
+fn await_versions(
     store: &KeyStore,
+    deferral: &Deferral,
     key: KeyHash,
-    lane: Lane,
-    staged: Option<Entry>,
-    envelope: &Envelope,
-) -> Decision {
-    let version = envelope.version;
-    let staged = staged.map(|entry| entry.version);
-    if (staged.is_none() || staged < version) && is_current(store, key, lane, envelope) {
-        Decision::Admit(version)
-    } else if is_forced(envelope) {
-        Decision::Force
-    } else if staged.is_some() && staged == version {
-        settle_as(Disposition::Drop(Dropped::Duplicate))
-    } else {
-        settle_as(Disposition::Drop(Dropped::Stale))
-    }
-}
-
-/// A row without some of its columns must not supersede a failed record, which may have them.
-fn reject_partial_row(
-    store: &KeyStore,
-    key: KeyHash,
-    newest: Option<Entry>,
     pending: &ActiveDelivery,
     cx: &Context<'_>,
-) -> Option<Decision> {
-    let envelope = &pending.envelope;
-    let newest = newest.map(|entry| entry.version);
-    let failed = store.attempts.get(key)?.failure_before(
-        newest,
-        envelope.version?,
-        store.offsets.is_some(),
-    )?;
-    if pending.is_filtered
-        || is_forced(envelope)
-        || Completeness::of(envelope) == Completeness::Complete
-    {
-        return None;
-    }
-    let next = if cx.policy.order.parks() {
-        "replay the key's dead letters together with --key, after reopening that case if it is \
-         closed, or send the whole row with a snapshot"
+) -> Option<Stopped> {
+    let version = pending.envelope.version?;
+    let Some(position) = pending.read_from.held_position() else {
+        return Some(hold_version(store, key, version, pending, cx));
+    };
+    let newest = store.newest_version(key);
+    let state = store.held.get(key);
+    let state = state.as_deref();
+    let has_timed_out = store.held.gaps.is_expired((key, position))
+        && !state.is_some_and(|state| state.gap_may_close(newest, version))
+        && !may_defer_missing_version(deferral, &pending.envelope, cx.policy);
+    Some(if has_timed_out {
+        reject(Reason::VersionGap, describe_gap(newest, state, version))
     } else {
-        "replay this record after it, and set `order.while-retrying = \"park\"`"
-    };
-    let detail = match failed {
-        EarlierFailure::Version(failed) => format!(
-            "the row lacks an unchanged column, and version {failed} of its key has not succeeded; {next}"
-        ),
-        EarlierFailure::Unlisted => {
-            "the row lacks an unchanged column, and its key has too many dead letters to check their \
-             order; send the whole row with a snapshot, or replay them all with --key and \
-             --force-version"
-                .to_owned()
-        }
-    };
-    Some(reject(
-        Reason::Named(ReasonName::from_static(PARTIAL_ROW)),
-        detail,
-    ))
+        Stopped::HoldAgain(position)
+    })
 }
 
-fn decide_latest(
-    rules: &Latest,
+/// Holds an early version, unless it is held already or there is no room.
+fn hold_version(
     store: &KeyStore,
     key: KeyHash,
-    lane: Lane,
-    newest: Option<Entry>,
-    pending: &ActiveDelivery,
-    source: tombstone::TaskSource<'_>,
-) -> Decision {
-    let envelope = &pending.envelope;
-    // Any other record without a version was rejected when it was decoded.
-    let infer = || tombstone::infer_version(store, key, newest, envelope);
-    let version = match envelope.version.map_or_else(infer, InferredVersion::At) {
-        InferredVersion::At(version) => Some(version),
-        InferredVersion::Duplicate => return settle_as(Disposition::Drop(Dropped::Duplicate)),
-        InferredVersion::Unknown(detail) => return reject(Reason::NoVersion, detail),
-    };
-    let is_superseded = version < store.attempts.get(key).and_then(Attempts::floor_version);
-    let mut judgement = judge::latest(rules, newest, version, envelope.value.as_deref());
-    if is_superseded && matches!(judgement, Judgement::Admitted { .. }) {
-        judgement = Judgement::Stale;
-    }
-    match judgement {
-        Judgement::Admitted { version }
-            if tombstone::may_be_deleted(store, key, lane, newest, envelope, source) =>
-        {
-            let detail = format!(
-                "a tombstone may have deleted the key after version {version}; to recreate the \
-                 key, replay the record with --force-version"
-            );
-            reject(Reason::VersionConflict, detail)
-        }
-        Judgement::Admitted { version } => Decision::Admit(Some(version)),
-        Judgement::Duplicate | Judgement::Stale | Judgement::Conflict { .. }
-            if is_forced(&pending.envelope) =>
-        {
-            Decision::Force
-        }
-        Judgement::Duplicate => settle_as(Disposition::Drop(Dropped::Duplicate)),
-        Judgement::Stale => settle_as(Disposition::Drop(Dropped::Stale)),
-        Judgement::Conflict { version } => {
-            let detail = format!("version `{version}` is applied with another value");
-            reject(Reason::VersionConflict, detail)
-        }
-        Judgement::NoVersion => reject(Reason::NoVersion, "the record has no version".to_owned()),
-    }
-}
-
-fn decide_contiguous(
-    rules: &Contiguous,
-    store: &KeyStore,
-    key: KeyHash,
-    newest: Option<Entry>,
-    pending: &ActiveDelivery,
-    cx: &Context<'_>,
-) -> Decision {
-    // A missing version was rejected when the record was decoded.
-    let Some(version) = pending.envelope.version else {
-        return Decision::Admit(None);
-    };
-    match judge::contiguous(rules.first, newest, version) {
-        Counted::Admitted => Decision::Admit(Some(version)),
-        Counted::Duplicate | Counted::Stale if is_forced(&pending.envelope) => Decision::Force,
-        Counted::Duplicate => settle_as(Disposition::Drop(Dropped::Duplicate)),
-        Counted::Stale => settle_as(Disposition::Drop(Dropped::Stale)),
-        Counted::NoVersion => {
-            let detail =
-                format!("no count begins with version `{version}`, which is the smallest there is");
-            reject(Reason::NoVersion, detail)
-        }
-        Counted::Deferred => {
-            let newest = newest.map(|newest| newest.version);
-            decide_gap(store, key, newest, version, pending, cx)
-        }
-    }
-}
-
-/// Decides on a version whose predecessors are missing.
-fn decide_gap(
-    store: &KeyStore,
-    key: KeyHash,
-    newest: Option<Version>,
     version: Version,
     pending: &ActiveDelivery,
     cx: &Context<'_>,
-) -> Decision {
+) -> Stopped {
     let state = store.held.get(key);
     let state = state.as_deref();
-    if let Some(position) = pending.read_from.held_position() {
-        let may_close = || state.is_some_and(|state| state.gap_may_close(newest, version));
-        return if store.held.gaps.is_expired((key, position)) && !may_close() {
-            reject(Reason::VersionGap, describe_gap(newest, state, version))
-        } else {
-            Decision::HoldAgain(position)
-        };
-    }
     let same_version = state.and_then(|state| state.records.get(&version.0));
     if let Some(record) = same_version
         && !matches!(record.stage, HeldStage::Released(_))
@@ -623,7 +417,7 @@ fn decide_gap(
     // Distant versions must not take all the room from those that are next, or each round through
     // the tier would free only a few.
     let per_key = cx.policy.order.held.per_key;
-    let is_near = newest.is_some_and(|newest| {
+    let is_near = store.newest_version(key).is_some_and(|newest| {
         usize::try_from(version.0.abs_diff(newest.0)).is_ok_and(|ahead| ahead <= per_key)
     });
     // A held record can move with its key, and one in a tier cannot. No more arrive meanwhile.
@@ -651,12 +445,12 @@ fn overflow(cx: &Context<'_>) -> Option<Disposition> {
     Some(Disposition::Hop { tier, due })
 }
 
-const fn settle_as(fate: Disposition) -> Decision {
-    Decision::Settle(fate, String::new())
+const fn settle_as(fate: Disposition) -> Stopped {
+    Stopped::Settle(fate, String::new())
 }
 
-const fn reject(reason: Reason, detail: String) -> Decision {
-    Decision::Settle(Disposition::DeadLetter(failure::permanent(reason)), detail)
+const fn reject(reason: Reason, detail: String) -> Stopped {
+    Stopped::Settle(Disposition::DeadLetter(failure::permanent(reason)), detail)
 }
 
 /// When the gap before a record times out at the earliest, on the gap clock.

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use redrive_core::admission::is_forced;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input;
@@ -21,7 +22,6 @@ use super::source_index;
 use crate::context::Context;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
-use crate::state::ordering::store::is_forced;
 use crate::task::Task;
 
 /// What is known about a replay before it passes the guard.

@@ -359,6 +359,7 @@ fn applied_value(settled: &Settled, effect: &Effect, order: &OrderPolicy, now: T
         },
         version: effect.newest.version,
         first,
+        skipped_from: effect.newest.skipped_from,
         fingerprint,
         at: now,
         topic: position.topic.as_str(),

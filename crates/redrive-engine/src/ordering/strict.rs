@@ -23,7 +23,6 @@ use crate::delivery::{ActiveDelivery, Disposition, WaitsFor};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::state::ordering::KeyOrder;
-use crate::state::ordering::held::KeyState;
 use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
 
@@ -100,21 +99,9 @@ pub(super) fn is_head(
     lane: Lane,
     pending: &ActiveDelivery,
 ) -> bool {
-    let state = store.held.get(key);
-    let state = state.as_deref();
-    if let Some(position) = pending.read_from.held_position() {
-        return !store.is_blocked(key)
-            && !state.is_some_and(|state| state.has_unreleased_before(position));
-    }
-    let envelope = &pending.envelope;
-    // After a rewind, a source record can have the position of the retry.
-    let is_retry = |state: &KeyState| {
-        !pending.read_from.is_source_record(lane)
-            && state.blockers.waits(&input::position(envelope))
-    };
-    !store.would_park(key)
-        || state.is_some_and(is_retry)
-        || store.stops.is_replayed_by(key, envelope)
+    let from = pending.read_from;
+    let known = store.view(key, None, &pending.envelope, from.held_position());
+    known.is_head(from.read_as(lane))
 }
 
 /// The fate of a record that joins the end of its key's line.

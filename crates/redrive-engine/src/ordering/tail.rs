@@ -16,17 +16,17 @@ use std::sync::Arc;
 
 use redrive_core::config::policy::{OrderKey, OrderMode, Policy};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
-use redrive_core::record::headers::{input, job, place};
+use redrive_core::record::headers::{input, place};
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::guard::KeyHash;
 use redrive_core::state::repartition::{Placed, Reads};
 use redrive_core::state::source_scan::{SourcePlace, is_scannable};
-use redrive_core::state::tail::{self, Place, Standing};
+use redrive_core::state::tail::{Place, Standing};
 
 use super::source_index;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, Settled};
-use crate::state::ordering::store::{KeyStore, is_forced};
+use crate::state::ordering::store::KeyStore;
 use crate::state::ordering::tails::Tails;
 use crate::task::Task;
 
@@ -42,30 +42,6 @@ pub(crate) enum Search {
     Clear(Offset),
 }
 
-/// Whether a record that owns its key is a replay that must not be called.
-pub(super) fn is_overtaken(store: &KeyStore, key: KeyHash, envelope: &Envelope) -> bool {
-    standing(store, key, envelope) != Standing::Clear
-}
-
-fn standing(store: &KeyStore, key: KeyHash, envelope: &Envelope) -> Standing {
-    let (Some(tails), Some(_)) = (&store.tails, &envelope.life.replay) else {
-        return Standing::Clear;
-    };
-    // The key has waited for these.
-    let is_head = store.stops.is_replayed_by(key, envelope)
-        || is_blocker(store, key, envelope)
-        || job::is_open(envelope);
-    if is_head || is_forced(envelope) {
-        return Standing::Clear;
-    }
-    tail::standing(
-        Place::of(envelope),
-        Some(tails.epoch),
-        tails.get(key),
-        place::sent_through(envelope),
-    )
-}
-
 /// Searches the source for the records that follow a replay, unless the state covers it. `on_mirror` is
 /// where the replay command has found its record after a failover.
 pub(crate) fn search(
@@ -78,8 +54,9 @@ pub(crate) fn search(
     let Some((store, key)) = task.order.store.as_deref().zip(key) else {
         return Search::Ended;
     };
+    let standing = store.view(key, None, envelope, None).standing(envelope);
     let offset = match on_mirror {
-        _ if standing(store, key, envelope) != Standing::Untracked => return Search::Ended,
+        _ if standing != Standing::Untracked => return Search::Ended,
         None => input::offset(envelope),
         Some(SourcePlace::At(offset)) => offset,
         Some(SourcePlace::Superseded | SourcePlace::Unknown) => return Search::Ended,

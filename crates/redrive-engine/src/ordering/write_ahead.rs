@@ -17,6 +17,7 @@
 
 use std::sync::Arc;
 
+use redrive_core::admission::{is_current, is_first_delivery, is_forced};
 use redrive_core::config::policy::{First, OrderMode, OrderPolicy, Policy};
 use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
@@ -38,8 +39,8 @@ use crate::dispatch::Dispatcher;
 use crate::lane::{self, LaneState};
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
-use crate::state::ordering::offsets::{OffsetVersions, is_current, is_first_delivery};
-use crate::state::ordering::store::{KeyStore, is_forced};
+use crate::state::ordering::offsets::OffsetVersions;
+use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
 use crate::write::MAX_RECORDS;
 
@@ -376,7 +377,7 @@ pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, policy: &Policy
         OrderMode::None => false,
         // Only the head is older than they are.
         OrderMode::Strict => !store.stops.is_replayed_by(hash, envelope),
-        // An earlier record would be stale if the replay started the sequence.
+        // An earlier record would be a dead letter if the replay started the sequence.
         OrderMode::Contiguous(rules) => {
             matches!(rules.first, First::Any) && store.newest_version(hash).is_none()
         }
@@ -512,7 +513,7 @@ fn unapplied<'a>(
     }
     let version = envelope.version?;
     let is_unapplied = match store.offsets {
-        Some(_) => is_current(store, key, lane, envelope),
+        Some(_) => is_current(store.attempts.get(key), lane, envelope),
         None => store.applied.get(key).map(|entry| entry.version) < Some(version),
     };
     is_unapplied.then_some(Unapplied {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use redrive_core::record::class::Reason;
 use redrive_core::record::replay::ReplayResult;
+use redrive_core::worker::event::Dropped;
 
 /// Why a record of a replay gets no handler call, or may get none.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +63,17 @@ impl NoCall {
             }
             Self::PayloadLost => "their source records are deleted, so they are not sent",
             Self::Undecoded => "their schema is unavailable, so their result cannot be predicted",
+        }
+    }
+}
+
+impl From<Dropped> for NoCall {
+    fn from(why: Dropped) -> Self {
+        match why {
+            // The planner leaves out overtaken records, so none reaches a forecast.
+            Dropped::Stale | Dropped::Overtaken => Self::Stale,
+            Dropped::Duplicate => Self::Duplicate,
+            Dropped::Withdrawn => Self::Retrying,
         }
     }
 }

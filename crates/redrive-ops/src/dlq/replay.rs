@@ -32,7 +32,6 @@ mod copy;
 mod edit;
 mod feed;
 pub mod forecast;
-mod intake;
 pub mod job;
 mod key_order;
 mod mirror_place;

@@ -6,15 +6,13 @@ use bytes::Bytes;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::no_call::NoCall;
 use crate::error::DlqError;
 use redrive_codec::{Awaited, Codec};
+use redrive_core::admission::{BlockedBy, KeyView};
 use redrive_core::config::options::DefaultId;
-use redrive_core::config::policy::{Latest, OrderKey, OrderMode, Source};
+use redrive_core::config::policy::{OrderKey, Source};
 use redrive_core::ingest;
 use redrive_core::operator::case::CaseId;
-use redrive_core::record::cdc::PARTIAL_ROW;
-use redrive_core::record::class::{Reason, ReasonName};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::Envelope;
@@ -23,12 +21,11 @@ use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition};
 use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::guard::extract::version_of;
-use redrive_core::state::guard::judge::{self, Counted, Judgement};
 use redrive_core::state::guard::{
     Entry, KeyHash, KeyHasher, Precision, SourcePosition, Version, fingerprint,
 };
 use redrive_core::state::source_scan::is_scannable;
-use redrive_core::state::{Attempts, Blockers, Floor, Keys, OffsetBase, Stop};
+use redrive_core::state::{Attempts, Keys, OffsetBase, Stop};
 use redrive_core::time::Timestamp;
 use redrive_kafka::client::random;
 use redrive_topology::model::Pipeline;
@@ -42,15 +39,13 @@ pub(crate) struct Versions<'a> {
     registry_error: Option<String>,
     tasks: BTreeMap<Partition, Keys>,
     hasher: KeyHasher,
-    /// With offsets, which have no applied versions: the newest predicted success of each key.
-    replayed: BTreeMap<(Partition, KeyHash), Version>,
 }
 
 /// How a replay is ordered with `version = "offset"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OffsetOrder {
-    Pending,
-    Stale,
+    /// The state covers it, so the guard decides.
+    Guarded,
     /// A scan of the source decides.
     Scanned,
     /// That scan finds a later record of its key.
@@ -90,7 +85,6 @@ impl<'a> Versions<'a> {
             registry_error: None,
             tasks: BTreeMap::new(),
             hasher: KeyHasher::new(random()),
-            replayed: BTreeMap::new(),
         }
     }
 }
@@ -251,106 +245,58 @@ impl Versions<'_> {
         found.or_else(|| self.tasks.iter().find_map(known))
     }
 
-    /// Predicts the guard's verdict on a replay that is not forced. `by_offset` is its order with
-    /// `version = "offset"`. Returns the version that its success would apply.
-    pub(super) fn predict(
-        &mut self,
-        (task, key): (Partition, &[u8]),
-        record: &Envelope,
-        by_offset: Option<OffsetOrder>,
-    ) -> Result<Option<Version>, NoCall> {
+    /// What a task knows of a record's key. Held records count as released unless the key is blocked, and
+    /// the planner has left out the overtaken ones.
+    pub(super) fn view(&self, task: Partition, record: &Envelope) -> KeyView<'_> {
+        let order = &self.pipeline.policy.order;
+        let Some((keys, key)) = self.tasks.get(&task).zip(order.key_of(record)) else {
+            return KeyView::default();
+        };
         let hash = self.hasher.hash(key);
-        match (&self.pipeline.policy.order.mode, by_offset) {
-            (_, Some(OffsetOrder::Stale | OffsetOrder::Superseded)) => Err(NoCall::Stale),
-            (_, Some(OffsetOrder::Unknown)) => Err(NoCall::Rejected(Reason::NoVersion)),
-            (_, Some(OffsetOrder::Pending)) => {
-                let newest = self.replayed.get(&(task, hash)).copied();
-                self.check_partial_row((task, key), newest, record.version, record)?;
-                Ok(record.version)
-            }
-            // It is the last record of its key, so it is held or retried itself.
-            (_, Some(OffsetOrder::Scanned)) if self.is_parked(task, key) => Err(NoCall::Retrying),
-            (_, Some(OffsetOrder::Scanned)) => {
-                let base = self
-                    .of_task(task)
-                    .offsets
-                    .as_ref()
-                    .and_then(|offsets| offsets.stored);
-                let version = base.map(|base| base.version(input::offset(record)));
-                self.check_partial_row((task, key), None, version, record)?;
-                Ok(None)
-            }
-            (OrderMode::None | OrderMode::Key | OrderMode::Strict, None) => Ok(None),
-            (OrderMode::Latest(rules), None) => {
-                let applied = self.applied(key, task).map(|(_, entry)| entry.version);
-                let highest = applied.max(self.attempted(key, task));
-                let version = record
-                    .version
-                    .map(|version| self.precision.align(version, highest));
-                self.check_partial_row((task, key), applied, version, record)?;
-                predict_latest(rules, self.of_task(task), hash, version, record).map(Some)
-            }
-            (OrderMode::Contiguous(rules), None) => {
-                let version = record.version.ok_or(NoCall::Rejected(Reason::NoVersion))?;
-                let applied = self.of_task(task).versions.get(hash);
-                match judge::contiguous(rules.first, applied, version) {
-                    Counted::Admitted => Ok(Some(version)),
-                    Counted::Duplicate => Err(NoCall::Duplicate),
-                    Counted::Stale => Err(NoCall::Stale),
-                    Counted::NoVersion => Err(NoCall::Rejected(Reason::NoVersion)),
-                    Counted::Deferred => Err(NoCall::Gap),
-                }
-            }
+        let case = record.life.replay.as_ref().and_then(|replay| replay.case);
+        let is_own = |id: &CaseId| id.origin == record.origin && case == Some(id.number);
+        let blockers = keys.blockers.get(key).filter(|_| order.holds());
+        let latest = keys.latest.as_ref();
+        let source_order = latest.and_then(|latest| latest.source_order.as_ref());
+        KeyView {
+            newest: keys.versions.get(hash),
+            attempts: attempts(keys, hash),
+            source_order: source_order.map(|order| (order, hash)),
+            retry: blockers.and_then(|blockers| BlockedBy::retry_in(&blockers, record)),
+            stop: keys
+                .stops
+                .get(key)
+                .map(|stop| BlockedBy::itself_if(is_own(&stop.case))),
+            ..KeyView::default()
         }
     }
 
-    /// Makes later predictions assume that a record has succeeded with its [predicted](Self::predict)
-    /// version.
-    pub(super) fn assume_success(
-        &mut self,
-        (task, key): (Partition, &[u8]),
-        record: &Envelope,
-        version: Version,
-    ) {
-        let policy = &self.pipeline.policy;
-        let hash = self.hasher.hash(key);
-        if policy.order.uses_offsets() {
-            if policy.partial_rows {
-                let newest = self.replayed.entry((task, hash)).or_insert(version);
-                *newest = version.max(*newest);
-            }
+    /// Makes later predictions assume that an admitted record has succeeded.
+    pub(super) fn assume_success(&mut self, task: Partition, record: &Envelope) {
+        let order = &self.pipeline.policy.order;
+        let (true, Some(key), Some(version)) =
+            (order.is_guarded(), order.key_of(record), record.version)
+        else {
             return;
-        }
+        };
+        let hash = self.hasher.hash(key);
         let keys = self.of_task(task);
-        let tag = if let Some(latest) = &mut keys.latest {
+        let entry = if let Some(latest) = &mut keys.latest {
             if let Some(order) = &mut latest.source_order {
                 order.applied.set(hash, SourcePosition::of(record));
             }
-            fingerprint(record.value.as_deref())
+            Entry::new(version, fingerprint(record.value.as_deref()))
         } else {
-            let applied = keys.versions.get(hash);
-            applied.map_or(version.as_tag(), |applied| applied.tag)
+            Entry::after_applying(keys.versions.get(hash), version)
         };
-        keys.versions.set(hash, Entry { version, tag });
+        keys.versions.set(hash, entry);
     }
 
-    /// Whether this very record waits for a retry, and blocks its key.
-    pub(super) fn is_blocker(&self, (task, key): (Partition, &[u8]), record: &Envelope) -> bool {
-        self.blockers(task, key)
-            .is_some_and(|blockers| blockers.waits(&input::position(record)))
-    }
-
-    /// Under `guard = "strict"`, whether a replay need not wait for a dead letter or a retry.
-    pub(super) fn is_head(&self, (task, key): (Partition, &[u8]), record: &Envelope) -> bool {
-        let Some(stop) = self.tasks.get(&task).and_then(|keys| keys.stops.get(key)) else {
-            return !self.is_parked(task, key);
+    /// Makes later predictions assume that the key of a record is stopped, or released.
+    pub(super) fn assume_stop(&mut self, task: Partition, record: &Envelope, stop: Option<Stop>) {
+        let Some(key) = self.pipeline.policy.order.key_of(record) else {
+            return;
         };
-        let case = record.life.replay.as_ref().and_then(|replay| replay.case);
-        stop.case.origin == record.origin && case == Some(stop.case.number)
-    }
-
-    /// Predicts that a key is stopped, or released.
-    pub(super) fn assume_stop(&mut self, (task, key): (Partition, &[u8]), stop: Option<Stop>) {
         self.of_task(task).stops.set(key, stop.as_ref());
     }
 
@@ -360,43 +306,6 @@ impl Versions<'_> {
         tasks
             .flat_map(|(task, keys)| keys.stops.values().map(|stop| (*task, stop.case)))
             .collect()
-    }
-
-    fn is_parked(&self, task: Partition, key: &[u8]) -> bool {
-        self.pipeline.policy.order.parks()
-            && self
-                .blockers(task, key)
-                .is_some_and(|blockers| blockers.in_tiers())
-    }
-
-    fn blockers(&self, task: Partition, key: &[u8]) -> Option<Blockers> {
-        self.tasks.get(&task)?.blockers.get(key)
-    }
-
-    /// Must agree with the engine's `reject_partial_row`. `newest` is the key's last success.
-    fn check_partial_row(
-        &mut self,
-        (task, key): (Partition, &[u8]),
-        newest: Option<Version>,
-        version: Option<Version>,
-        record: &Envelope,
-    ) -> Result<(), NoCall> {
-        let policy = &self.pipeline.policy;
-        let hash = self.hasher.hash(key);
-        let uses_offsets = policy.order.uses_offsets();
-        let failed = attempts(self.of_task(task), hash)
-            .zip(version)
-            .and_then(|(attempts, version)| attempts.failure_before(newest, version, uses_offsets));
-        // A parked record would be held until that retry has ended.
-        if policy.partial_rows
-            && failed.is_some()
-            && !self.is_parked(task, key)
-            && Completeness::of(record) == Completeness::Partial
-        {
-            let reason = Reason::Named(ReasonName::from_static(PARTIAL_ROW));
-            return Err(NoCall::Rejected(reason));
-        }
-        Ok(())
     }
 
     /// With `version = "offset"`, how a worker would order a replay that is not forced. It
@@ -428,14 +337,7 @@ impl Versions<'_> {
             .is_some_and(|base| base.covers_dead_letter(&record, attempts, replay, &policy.order))
             && !state.forgotten.may_include(&record, attempts, failed_at)
         {
-            let is_pending = attempts
-                .zip(record.version)
-                .is_some_and(|(of, version)| of.is_pending(version));
-            return Some(if is_pending {
-                OffsetOrder::Pending
-            } else {
-                OffsetOrder::Stale
-            });
+            return Some(OffsetOrder::Guarded);
         }
         let grown_at = match state.stored {
             _ if is_sought => Offset(0),
@@ -471,57 +373,6 @@ impl Versions<'_> {
 
 fn attempts(keys: &Keys, key: KeyHash) -> Option<&Attempts> {
     keys.latest.as_ref()?.attempts.get(&key)
-}
-
-/// Must agree with the engine's `decide_latest` for a replay that is not forced.
-fn predict_latest(
-    rules: &Latest,
-    keys: &Keys,
-    key: KeyHash,
-    version: Option<Version>,
-    record: &Envelope,
-) -> Result<Version, NoCall> {
-    let value = record.value.as_deref();
-    let own = SourcePosition::of(record);
-    let applied = keys.versions.get(key);
-    let floor = attempts(keys, key).and_then(|attempts| attempts.floor);
-    // Source positions matter only with `tombstone-without-version = "next"`.
-    let source_order = keys
-        .latest
-        .as_ref()
-        .and_then(|latest| latest.source_order.as_ref());
-    let newest = source_order.and_then(|order| {
-        let applied = applied.zip(order.applied.get(key));
-        let applied = applied.map(|(Entry { version, .. }, position)| Floor { version, position });
-        floor
-            .into_iter()
-            .chain(applied)
-            .max_by_key(|floor| floor.version)
-    });
-    let deletion = newest.filter(|floor| floor.position.is_tombstone());
-    let is_deleted = deletion
-        .zip(applied)
-        .is_some_and(|(deletion, applied)| deletion.version == applied.version);
-    let version = match (version, newest) {
-        (Some(version), _) => Some(version),
-        (None, None) => None,
-        (None, Some(newest)) if newest.position == own => Some(newest.version),
-        (None, Some(_)) if is_deleted => return Err(NoCall::Duplicate),
-        (None, Some(_)) => return Err(NoCall::Rejected(Reason::NoVersion)),
-    };
-    let is_superseded = version < floor.map(|floor| floor.version);
-    let may_be_deleted =
-        value.is_some() && deletion.is_some_and(|deletion| !deletion.position.precedes(own));
-    match judge::latest(rules, applied, version, value) {
-        Judgement::Admitted { .. } if is_superseded => Err(NoCall::Stale),
-        Judgement::Admitted { version } if !may_be_deleted => Ok(version),
-        Judgement::Admitted { .. } | Judgement::Conflict { .. } => {
-            Err(NoCall::Rejected(Reason::VersionConflict))
-        }
-        Judgement::Stale => Err(NoCall::Stale),
-        Judgement::Duplicate => Err(NoCall::Duplicate),
-        Judgement::NoVersion => Err(NoCall::Rejected(Reason::NoVersion)),
-    }
 }
 
 const fn is_in_value(source: &Source) -> bool {

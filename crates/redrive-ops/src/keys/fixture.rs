@@ -94,6 +94,7 @@ impl Log {
             record_key: None,
             version: Version(version),
             first: Some(Version(first)),
+            skipped_from: None,
             fingerprint: 0,
             at: Timestamp::from_millis(AT),
             topic: "orders",

@@ -135,6 +135,7 @@ pub(crate) fn of_fate(fate: &Fate) -> Option<Situation> {
             Reason::NoVersion => "no-version",
             Reason::VersionConflict => "version-conflict",
             Reason::VersionGap => "version-gap",
+            Reason::VersionBeforeFirst => "version-before-first",
             Reason::PredecessorDead => "predecessor-dead",
             Reason::DecodeFailed => "decode-failed",
             Reason::UnknownSchema => "unknown-schema",

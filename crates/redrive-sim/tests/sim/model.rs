@@ -19,7 +19,12 @@ use super::lineage::{self, RecordOrigin};
 use super::versions::{order_key, version_of};
 
 /// The reasons of dead letters that follow from the order settings.
-const ORDER_REASONS: [&str; 3] = ["no-version", "version-conflict", "version-gap"];
+const ORDER_REASONS: [&str; 4] = [
+    "no-version",
+    "version-before-first",
+    "version-conflict",
+    "version-gap",
+];
 
 /// A failed check of the result, with the name of that check.
 #[derive(Clone, Debug)]
@@ -398,6 +403,8 @@ fn check_fates(
     mut applied: Option<i64>,
 ) -> Result<(), Finding> {
     let dead = |reason: &str| Fate::Dead(reason.to_owned());
+    let is_inherited = applied.is_some();
+    let mut first_handled = None;
     for (root, record) in line {
         let Some(Ending { fate, .. }) = endings.iter().find(|ending| ending.root == *root) else {
             return found("fate", format!("{root:?} has none"));
@@ -435,7 +442,20 @@ fn check_fates(
                     (None, First::Any) => version,
                 };
                 match version.cmp(&next) {
-                    std::cmp::Ordering::Less => vec![Fate::Dropped, dead("version-conflict")],
+                    std::cmp::Ordering::Less
+                        if first_handled.is_some_and(|first| first <= version) =>
+                    {
+                        vec![Fate::Dropped, dead("version-conflict")]
+                    }
+                    // The checker knows where such a sequence starts.
+                    std::cmp::Ordering::Less if is_inherited => {
+                        vec![
+                            Fate::Dropped,
+                            dead("version-conflict"),
+                            dead("version-before-first"),
+                        ]
+                    }
+                    std::cmp::Ordering::Less => vec![dead("version-before-first")],
                     std::cmp::Ordering::Equal => vec![Fate::Handled],
                     std::cmp::Ordering::Greater => {
                         Exemption::FateBehindGap.count();
@@ -449,6 +469,7 @@ fn check_fates(
             return found("fate", detail);
         }
         if *fate == Fate::Handled {
+            first_handled = first_handled.or(version);
             applied = version;
         }
     }

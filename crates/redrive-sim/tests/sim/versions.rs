@@ -139,13 +139,7 @@ impl World {
                         .is_none_or(|known| known.version < Version(version))
                 {
                     let tag = fingerprint(record.value.as_deref());
-                    versions.set(
-                        key,
-                        Entry {
-                            version: Version(version),
-                            tag,
-                        },
-                    );
+                    versions.set(key, Entry::new(Version(version), tag));
                 }
             }
         }

@@ -424,6 +424,7 @@ fn was_attempted(reason: &Reason) -> bool {
         | Reason::Pending
         | Reason::NoKey
         | Reason::NoVersion
+        | Reason::VersionBeforeFirst
         | Reason::VersionConflict
         | Reason::VersionGap
         | Reason::PredecessorDead

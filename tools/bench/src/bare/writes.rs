@@ -107,6 +107,7 @@ pub(super) fn applied(record: &BorrowedMessage<'_>) -> Result<bytes::Bytes> {
         record_key: None,
         version: Version(str::from_utf8(header(record, VERSION).unwrap_or_default())?.parse()?),
         first: None,
+        skipped_from: None,
         fingerprint: fingerprint(record.payload()),
         at: Timestamp::from_millis(record.timestamp().to_millis().unwrap_or_default()),
         topic: record.topic(),

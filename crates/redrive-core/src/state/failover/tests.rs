@@ -66,6 +66,7 @@ fn task<'a>(
     let applied = |(version, at): (i64, Timestamp)| Applied {
         version: Version(version),
         first: None,
+        skipped_from: None,
         fingerprint: version.cast_unsigned(),
         at,
         topic: "in",
@@ -184,6 +185,20 @@ fn a_tombstone_without_a_result_is_not_suppressed_by_its_own_version() {
     let records = [("a", 4, Finished), ("a", 0, Missing), ("a", 6, Missing)];
     let plan = plan(&latest(), &records, Some((6, WRITTEN)));
     assert_eq!((repeats(&plan), applied(&plan)), (vec![1, 2], Some((4, 0))));
+}
+
+#[test]
+fn a_version_before_the_sequence_is_read_again_alone_if_its_dead_letter_is_missing() {
+    let records = [("a", 2, Finished), ("a", 1, Missing), ("a", 3, Finished)];
+    for (skipped_from, expected) in [(None, vec![1]), (Some(Version(1)), vec![])] {
+        let mut task = task(&records, Some((3, WRITTEN)));
+        for stored in task.applied.values_mut() {
+            stored.first = Some(Version(2));
+            stored.skipped_from = skipped_from;
+        }
+        let plan = task.plan(&contiguous(), WRITTEN);
+        assert_eq!((repeats(&plan), applied(&plan)), (expected, Some((3, 2))));
+    }
 }
 
 #[test]

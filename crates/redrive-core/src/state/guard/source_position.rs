@@ -77,7 +77,7 @@ impl PositionTable {
 
     /// Returns the position of a key.
     pub fn get(&self, key: KeyHash) -> Option<SourcePosition> {
-        let Entry { version, tag } = self.0.get(key)?;
+        let Entry { version, tag, .. } = self.0.get(key)?;
         let offset = Offset(version.0);
         Some(SourcePosition { offset, tag })
     }
@@ -85,7 +85,7 @@ impl PositionTable {
     /// Sets the position of a key.
     pub fn set(&mut self, key: KeyHash, SourcePosition { offset, tag }: SourcePosition) {
         let version = Version(offset.0);
-        self.0.set(key, Entry { version, tag });
+        self.0.set(key, Entry::new(version, tag));
     }
 
     /// Removes a key.

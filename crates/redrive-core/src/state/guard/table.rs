@@ -5,6 +5,7 @@
 //! a quarter. From [`VersionTable::BOUND_FROM`] keys on, a key takes at most 56 bytes, even during
 //! growth.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::state::guard::Version;
@@ -21,16 +22,49 @@ pub struct Entry {
     /// The fingerprint of the applied value (`latest`), or the first version of the sequence
     /// (`contiguous`).
     pub tag: u64,
+    /// Set once an operator has skipped versions, which moves the start of the sequence behind them.
+    /// All versions from this one up to that start were applied or skipped.
+    pub skipped_from: Option<Version>,
 }
 
 impl Entry {
+    /// Returns the entry of a key without skipped versions.
+    pub const fn new(version: Version, tag: u64) -> Self {
+        Self {
+            version,
+            tag,
+            skipped_from: None,
+        }
+    }
+
     /// Returns the entry of a sequence with nothing applied yet, or `None` if `first` has no
     /// predecessor.
     pub fn begun_with(first: Version) -> Option<Self> {
+        Some(Self::new(first.before()?, first.as_tag()))
+    }
+
+    /// Returns the entry of a sequence after `version` is applied. It starts one if there is none.
+    pub fn after_applying(known: Option<Self>, version: Version) -> Self {
+        let known = known.unwrap_or(Self::new(version, version.as_tag()));
+        Self { version, ..known }
+    }
+
+    /// Returns the entry of a sequence after an operator has skipped to `to`, or `None` if no version
+    /// follows that. For an unknown key, the skip covers all earlier versions.
+    pub fn after_skipping(known: Option<Self>, to: Version) -> Option<Self> {
+        let from = known.map_or(Version(i64::MIN), |known| {
+            known.skipped_from.unwrap_or(known.first())
+        });
         Some(Self {
-            version: first.before()?,
-            tag: first.as_tag(),
+            skipped_from: Some(from.min(to)),
+            ..Self::begun_with(to.next()?)?
         })
+    }
+
+    /// Whether an operator's skip covers a version.
+    pub fn is_skipped(self, version: Version) -> bool {
+        self.skipped_from
+            .is_some_and(|from| (from..self.first()).contains(&version))
     }
 
     /// Returns the first version of the sequence. Only meaningful for `guard = "contiguous"`.
@@ -45,6 +79,8 @@ pub struct VersionTable {
     hasher: KeyHasher,
     shards: Box<[Shard]>,
     len: usize,
+    /// Few keys have [`Entry::skipped_from`], so the shards have no room for it.
+    skips: BTreeMap<KeyHash, Version>,
 }
 
 /// The number of hash bits that select a shard. With 1,024 shards, a growing shard is a thousandth
@@ -62,6 +98,7 @@ impl VersionTable {
             hasher,
             shards: vec![Shard::default(); 1 << SHARD_BITS].into_boxed_slice(),
             len: 0,
+            skips: BTreeMap::new(),
         }
     }
 
@@ -76,7 +113,8 @@ impl VersionTable {
         if self.len == 0 {
             return None;
         }
-        self.shards.get(key.first_bits(SHARD_BITS))?.get(key)
+        let value = self.shards.get(key.first_bits(SHARD_BITS))?.get(key)?;
+        Some(entry_of(value, self.skips.get(&key).copied()))
     }
 
     /// Sets a key's entry and returns the previous one.
@@ -84,9 +122,13 @@ impl VersionTable {
         let before = self
             .shards
             .get_mut(key.first_bits(SHARD_BITS))?
-            .set(key, entry);
+            .set(key, (entry.version, entry.tag));
         self.len = self.len.saturating_add(usize::from(before.is_none()));
-        before
+        let skipped_from = match entry.skipped_from {
+            Some(from) => self.skips.insert(key, from),
+            None => self.skips.remove(&key),
+        };
+        Some(entry_of(before?, skipped_from))
     }
 
     /// Removes a key and returns its entry.
@@ -96,7 +138,7 @@ impl VersionTable {
             .get_mut(key.first_bits(SHARD_BITS))?
             .remove(key)?;
         self.len = self.len.saturating_sub(1);
-        Some(removed)
+        Some(entry_of(removed, self.skips.remove(&key)))
     }
 
     /// Returns the number of keys.
@@ -121,6 +163,14 @@ impl fmt::Debug for VersionTable {
         f.debug_struct("VersionTable")
             .field("len", &self.len)
             .finish_non_exhaustive()
+    }
+}
+
+const fn entry_of((version, tag): shard::Value, skipped_from: Option<Version>) -> Entry {
+    Entry {
+        version,
+        tag,
+        skipped_from,
     }
 }
 

@@ -30,6 +30,7 @@ fn applied(version: i64) -> Applied<'static> {
     Applied {
         version: Version(version),
         first: None,
+        skipped_from: None,
         fingerprint: 2,
         at,
         topic: "t",

@@ -1,14 +1,13 @@
 //! `guard = "contiguous"`: versions are handled in sequence, and early ones are held.
 
 use super::guard_fixture::{
-    GuardFixture, Owners, cases, contiguous, echo, parking, play, versioned, word,
+    GuardFixture, Owners, cases, contiguous, echo, guarded, latest, parking, play, versioned, word,
 };
+use super::replay::copy_of;
 use super::*;
 use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::record::position::TopicName;
 use redrive_core::state::guard::Version;
-use redrive_core::worker::event::Dropped;
-use redrive_core::worker::fate::Fate;
 use redrive_core::worker::read::{EndLookup, FoundEnd};
 
 const GAP: u64 = 60;
@@ -190,7 +189,7 @@ fn the_first_version_starts_the_sequence_even_if_its_output_is_refused() {
     arrive(&mut fixture, [4, 6, 5]);
     assert_eq!(fixture.effects(), [5, 6]);
     let words = fixture.fates.iter().skip(1).map(word).collect::<Vec<_>>();
-    assert_eq!(words, ["STALE", "DEFERRED", "APPLIED", "APPLIED"]);
+    assert_eq!(words, ["BEFORE_FIRST", "DEFERRED", "APPLIED", "APPLIED"]);
 }
 
 #[test]
@@ -205,6 +204,50 @@ fn a_sequence_can_be_required_to_start_at_a_given_version() {
     fixture.reassign();
     arrive(&mut fixture, [1]);
     assert_eq!(fixture.effects(), [1, 2, 3]);
+    assert_eq!(fixture.dead(), [before_first(1)]);
+}
+
+pub(super) fn before_first(offset: i64) -> (String, i64) {
+    ("version-before-first".to_owned(), offset)
+}
+
+#[test]
+fn a_version_before_the_first_is_a_dead_letter_that_only_a_forced_replay_applies() {
+    let mut fixture = GuardFixture::new(contiguous(GAP));
+    arrive(&mut fixture, [2, 1, 3]);
+    assert_eq!(
+        (fixture.effects(), fixture.dead()),
+        (vec![2, 3], vec![before_first(1)])
+    );
+    assert_eq!(
+        header(&fixture.letters[0].headers, "redrive-detail").unwrap(),
+        "version `1` may never have been applied, because the sequence of its key starts at `2`; \
+         check the handler's data, then replay it with --force-version or close its case"
+    );
+    for (offset, more) in (0..).zip([&[][..], &[("forced", "true")][..]]) {
+        let copy = copy_of(fixture.letters.last().unwrap(), &format!("r{offset}"), more);
+        let offset = Offset(offset);
+        fixture.fetch(Lane::Replay, Record { offset, ..copy });
+        fixture.run(echo);
+    }
+    assert_eq!(fixture.dead(), [before_first(1), before_first(1)]);
+    assert_eq!(
+        (fixture.effects(), fixture.applied()),
+        (vec![2, 3, 1], Some(3))
+    );
+}
+
+#[test]
+fn a_version_that_another_guard_may_have_passed_over_is_a_dead_letter() {
+    let mut fixture = GuardFixture::new(guarded(latest()));
+    arrive(&mut fixture, [1, 3]);
+    fixture.policy = contiguous(GAP);
+    fixture.reassign();
+    arrive(&mut fixture, [2, 3, 4]);
+    assert_eq!(
+        (fixture.effects(), fixture.dead()),
+        (vec![1, 3, 4], vec![before_first(2)])
+    );
 }
 
 #[test]
@@ -352,8 +395,8 @@ fn a_handled_record_is_not_handled_again_because_a_copy_is_refused() {
         rules.stale_output = Some(TopicName::new("orders.stale"));
     }
     let mut fixture = GuardFixture::new(policy.clone());
-    fixture.apply(10);
-    fetch_at_once(&mut fixture, [(1, 9), (2, 11)]);
+    super::skip::assert_applied(&mut fixture, 10);
+    fetch_at_once(&mut fixture, [(0, 9), (1, 11)]);
     fixture.worker.answer(done());
     fixture.refuse(Target::StaleOutput);
     assert!(fixture.worker.deliveries.is_empty(), "11 does not go by 9");
@@ -368,14 +411,7 @@ fn a_handled_record_is_not_handled_again_because_a_copy_is_refused() {
     }
     fixture.run(echo);
     assert_eq!((fixture.applied(), fixture.held()), (Some(0), vec![3]));
-    assert_eq!(
-        fixture
-            .fates
-            .iter()
-            .filter(|fate| **fate == Fate::Drop(Dropped::Stale))
-            .count(),
-        1
-    );
+    assert!(fixture.dead().contains(&before_first(1)));
 }
 
 /// 1. The key has room for one held record, which is 13.

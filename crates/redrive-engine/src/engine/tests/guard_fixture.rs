@@ -578,6 +578,7 @@ pub(super) fn word(fate: &Fate) -> &'static str {
         Fate::Drop(Dropped::Stale) => "STALE",
         Fate::Drop(Dropped::Duplicate) => "DUPLICATE",
         Fate::DeadLetter(verdict) if verdict.reason == Reason::VersionConflict => "QUARANTINED",
+        Fate::DeadLetter(verdict) if verdict.reason == Reason::VersionBeforeFirst => "BEFORE_FIRST",
         other => panic!("{other:?}"),
     }
 }

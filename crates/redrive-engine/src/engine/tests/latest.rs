@@ -405,10 +405,7 @@ fn the_fingerprint_of_a_value_is_kept_with_its_version() {
     let entry = versions.get(versions.hash(KEY.as_bytes()));
     assert_eq!(
         entry,
-        Some(Entry {
-            version: Version(5),
-            tag: fingerprint(Some(b"five"))
-        })
+        Some(Entry::new(Version(5), fingerprint(Some(b"five"))))
     );
 }
 

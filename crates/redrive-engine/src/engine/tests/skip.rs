@@ -1,5 +1,6 @@
 //! Versions that an operator skips count as applied, and the records held behind them are released.
 
+use super::contiguous::before_first;
 use super::guard_fixture::{GuardFixture, KEY, contiguous, echo, guarded, latest, word};
 use super::*;
 use redrive_core::operator::control::{Command, Request, RequestStatus};
@@ -48,7 +49,7 @@ fn answered(fixture: &mut GuardFixture) -> (RequestStatus, String) {
     }
 }
 
-fn assert_applied(fixture: &mut GuardFixture, to: i64) -> String {
+pub(super) fn assert_applied(fixture: &mut GuardFixture, to: i64) -> String {
     ask(fixture, to);
     let (status, words) = answered(fixture);
     assert_eq!(status, RequestStatus::Obeyed, "{words}");
@@ -99,6 +100,26 @@ fn the_successor_of_a_skipped_version_continues_and_the_skipped_one_is_stale() {
         assert_eq!(last(&fixture), "DUPLICATE", "it was applied");
         arrive(&mut fixture, [14]);
         assert_eq!(fixture.effects(), [12, 13, 14]);
+    }
+}
+
+#[test]
+fn skips_cover_the_versions_from_the_first_on_and_no_earlier_one() {
+    for taken_over in [false, true] {
+        let mut fixture = holding(&[12]);
+        for to in [11, 14] {
+            assert_applied(&mut fixture, to);
+            fixture.run(echo);
+        }
+        arrive(&mut fixture, [15]);
+        if taken_over {
+            fixture.reassign();
+        }
+        for (version, fate) in [(9, "BEFORE_FIRST"), (11, "STALE"), (14, "STALE")] {
+            arrive(&mut fixture, [version]);
+            assert_eq!(last(&fixture), fate, "{version}");
+        }
+        assert_eq!(fixture.dead(), [before_first(3)]);
     }
 }
 

@@ -1,11 +1,8 @@
 //! The state of a task whose versions are source offsets.
 
-use redrive_core::record::envelope::Envelope;
-use redrive_core::record::position::{Lane, Offset};
-use redrive_core::state::guard::{KeyHash, Version};
-use redrive_core::state::{Attempts, EarlierBases, Forgotten, OffsetBase};
-
-use super::store::KeyStore;
+use redrive_core::record::position::Offset;
+use redrive_core::state::guard::Version;
+use redrive_core::state::{EarlierBases, Forgotten, OffsetBase};
 
 #[derive(Debug)]
 pub(crate) struct OffsetVersions {
@@ -32,22 +29,5 @@ impl OffsetVersions {
     /// would choose the same one, and call versions below those that this owner has called.
     pub(crate) fn awaits_commit(&self) -> bool {
         !self.is_saved && self.base.version(Offset(0)) > Version(0)
-    }
-}
-
-/// Whether a record comes in source order, so that no later record of its key is committed.
-pub(crate) const fn is_first_delivery(lane: Lane, envelope: &Envelope) -> bool {
-    matches!(lane, Lane::Source | Lane::Held) && envelope.life.replay.is_none()
-}
-
-/// Whether no later record of the key is known to have reached the handler.
-pub(crate) fn is_current(store: &KeyStore, key: KeyHash, lane: Lane, envelope: &Envelope) -> bool {
-    let attempts = store.attempts.get(key);
-    match envelope.version {
-        Some(version) if !is_first_delivery(lane, envelope) => {
-            attempts.is_some_and(|of| of.is_pending(version))
-        }
-        // A retry without a version is older than the guard, and than any floor.
-        version => version >= attempts.and_then(Attempts::floor_version),
     }
 }

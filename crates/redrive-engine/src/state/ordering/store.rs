@@ -4,6 +4,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as MapEntry;
+use redrive_core::admission::{BlockedBy, KeyView, is_current, is_forced};
 use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
@@ -15,7 +16,7 @@ use super::attempts::{AttemptedVersions, Unapplied};
 use super::clock::GapClock;
 use super::expiry::ExpiryPass;
 use super::held::HeldRecords;
-use super::offsets::{OffsetVersions, is_current};
+use super::offsets::OffsetVersions;
 use super::source_index::SourceIndex;
 use super::stops::Stops;
 use super::tails::Tails;
@@ -185,12 +186,6 @@ impl KeyStore {
         self.held.wake(key);
     }
 
-    /// Whether a key waits for a retry or is stopped.
-    pub(crate) fn is_blocked(&self, key: KeyHash) -> bool {
-        let state = self.held.get(key);
-        state.is_some_and(|state| !state.blockers.waiting.is_empty()) || self.stops.contains(key)
-    }
-
     /// Whether a new record of a key would be parked.
     pub(crate) fn would_park(&self, key: KeyHash) -> bool {
         let state = self.held.get(key);
@@ -215,6 +210,34 @@ impl KeyStore {
         match self.staged.get(&key) {
             Some(staged) => (staged.newest.or_else(applied), staged.dependency_of(at)),
             None => (applied(), None),
+        }
+    }
+
+    /// What the admission of a record knows of its key. `position` is set if the record was held.
+    pub(crate) fn view(
+        &self,
+        key: KeyHash,
+        newest: Option<Entry>,
+        envelope: &Envelope,
+        position: Option<i64>,
+    ) -> KeyView<'_> {
+        let state = self.held.get(key);
+        let state = state.as_deref();
+        let is_stopped = self.stops.contains(key);
+        let tails = self.tails.as_ref();
+        KeyView {
+            newest,
+            attempts: self.attempts.get(key),
+            source_order: self.source_order.as_ref().map(|order| (order, key)),
+            retry: state.and_then(|state| BlockedBy::retry_in(&state.blockers, envelope)),
+            stop: is_stopped
+                .then(|| BlockedBy::itself_if(self.stops.is_replayed_by(key, envelope))),
+            epoch: tails.map(|tails| tails.epoch),
+            tail: tails.and_then(|tails| tails.get(key).copied()),
+            has_earlier_held: state.is_some_and(|state| match position {
+                Some(position) => state.has_unreleased_before(position),
+                None => state.has_unreleased(),
+            }),
         }
     }
 
@@ -358,8 +381,7 @@ impl KeyStore {
                     Some(_)
                         if is_forced(envelope)
                             && !is_current(
-                                self,
-                                key,
+                                self.attempts.get(key),
                                 settled.read_from.acts_as(settled.id.lane),
                                 envelope,
                             ) =>
@@ -368,22 +390,20 @@ impl KeyStore {
                     }
                     Some(_) => 0,
                 };
-                Entry { version, tag }
+                Entry::new(version, tag)
             }
             OrderMode::Contiguous(_) if !settled.in_sequence => return None,
             OrderMode::Contiguous(rules) => {
                 let (known, _) = self.newest(key, (settled.id.lane, settled.id.offset));
-                let first = known.map_or_else(|| rules.first.or(version), Entry::first);
                 match settled.fate {
-                    Disposition::Emit(_) | Disposition::Filtered => Entry {
-                        version,
-                        tag: first.as_tag(),
-                    },
-                    // A skipped version was never applied, so it is stale if it arrives later.
-                    Disposition::Answered(_) => Entry {
-                        version,
-                        tag: version.next()?.as_tag(),
-                    },
+                    Disposition::Emit(_) | Disposition::Filtered => {
+                        Entry::after_applying(known, version)
+                    }
+                    // It only starts the sequence, and the operator has given up no earlier version.
+                    Disposition::Answered(_) if settled.cancels_source_record() => {
+                        Entry::begun_with(version.next()?)?
+                    }
+                    Disposition::Answered(_) => Entry::after_skipping(known, version)?,
                     // The sequence starts with the first record that passes the guard, whatever its
                     // fate.
                     Disposition::Retry { .. }
@@ -392,7 +412,7 @@ impl KeyStore {
                     | Disposition::DeadLetter(_)
                         if known.is_none() =>
                     {
-                        Entry::begun_with(first)?
+                        Entry::begun_with(rules.first.or(version))?
                     }
                     Disposition::Retry { .. }
                     | Disposition::Hop { .. }
@@ -419,9 +439,4 @@ pub(crate) fn dead_predecessor(settled: &Settled) -> Option<Box<DeadPredecessor>
             followed_to: None,
         })
     })
-}
-
-pub(crate) fn is_forced(envelope: &Envelope) -> bool {
-    let replay = envelope.life.replay.as_ref();
-    replay.is_some_and(|replay| replay.is_forced)
 }

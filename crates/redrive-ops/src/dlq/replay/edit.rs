@@ -4,9 +4,10 @@ use bytes::Bytes;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::replay::intake::{Intake, Reading};
+use crate::dlq::replay::forecast::{CopyReader, Reading};
 use crate::error::DlqError;
 use redrive_codec::encode_edit;
+use redrive_core::admission::Intake;
 use redrive_core::record::Record;
 use redrive_core::redact::{Redacted, Redaction, Redactor};
 
@@ -41,7 +42,7 @@ impl Edit {
         let refusal = match encoded {
             Ok(encoded) => {
                 value = encoded.unwrap_or(value);
-                let reading = Intake::new(client).read(letter, copy(value.clone()));
+                let reading = CopyReader::new(client).read(letter, copy(value.clone()));
                 reading.ok().and_then(|reading| refusal(reading, &redactor))
             }
             Err(why) => Some(format!(
@@ -66,9 +67,12 @@ fn refusal(reading: Reading, redactor: &Redactor) -> Option<String> {
                 .to_owned(),
         );
     }
-    let (reason, detail) = reading.defect?;
+    let Intake::Rejected(verdict, detail) = reading.intake else {
+        return None;
+    };
     Some(format!(
-        "the corrected record would become a dead letter `{reason}` without a call: {}",
+        "the corrected record would become a dead letter `{}` without a call: {}",
+        verdict.reason,
         redactor.detail(&detail)
     ))
 }

@@ -1,7 +1,9 @@
 //! The dry run of a replay. It plans, reads and copies the records as a job does, and predicts what a
 //! worker would do with each copy instead of writing it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+use std::sync::Arc;
 
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -11,17 +13,24 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::fit;
 use crate::dlq::no_call::NoCall;
-use crate::dlq::replay::intake::Intake;
 use crate::dlq::replay::job::Job;
 use crate::dlq::replay::plan::{Preview, ReplayPlan, Replayer};
 use crate::dlq::replay::{ReplaySpec, copy, generate_id};
 use crate::dlq::versions::{OffsetOrder, Versions};
 use crate::error::DlqError;
+use redrive_codec::Awaited;
+use redrive_core::admission::{
+    self, BlockedBy, Candidate, Decision, Hold, Inspection, Intake, ReadAs,
+};
+use redrive_core::ingest::read_replay_record;
 use redrive_core::record::Record;
+use redrive_core::record::class::Reason;
+use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::expiry::has_expired;
-use redrive_core::record::position::{Offset, Partition};
+use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::record::replay::ReplayResult;
 use redrive_core::state::Stop;
+use redrive_core::time::Timestamp;
 use redrive_kafka::admin::max_message_bytes;
 use redrive_kafka::client::error::OpsError;
 
@@ -60,10 +69,26 @@ pub struct NotCalled {
 /// Predicts the fates of copies, in the order in which they are sent.
 pub(super) struct Predictor<'a> {
     client: &'a PipelineClient,
-    intake: Intake<'a>,
+    reader: CopyReader<'a>,
     versions: Versions<'a>,
     /// With `version = "offset"`, by the place of the record.
     orders: BTreeMap<(Partition, Offset), OffsetOrder>,
+}
+
+/// Decodes copies as a worker does when it fetches them from the replay lane.
+pub(super) struct CopyReader<'a> {
+    client: &'a PipelineClient,
+    /// The schema ids of the values whose lookup has failed. Each try can take the registry's timeout.
+    unavailable: BTreeSet<Option<u32>>,
+}
+
+/// What a worker knows about a copy before it looks at the state of the key.
+pub(super) struct Reading {
+    pub(super) envelope: Arc<Envelope>,
+    pub(super) is_filtered: bool,
+    pub(super) intake: Intake,
+    /// The earliest time of its call.
+    due: Timestamp,
 }
 
 impl Replayer<'_> {
@@ -157,75 +182,118 @@ impl<'a> Predictor<'a> {
     ) -> Self {
         Self {
             client,
-            intake: Intake::new(client),
+            reader: CopyReader::new(client),
             versions,
             orders,
         }
     }
 
-    /// Follows the engine: its intake, then the guard, then the checks before a call.
+    /// Predicts the fate of a copy, and assumes it for the later ones.
     fn predict(&mut self, letter: &DeadLetter, copy: Record) -> Result<(), NoCall> {
         let policy = &self.client.pipeline.policy;
-        let reading = self.intake.read(letter, copy)?;
-        let record = &*reading.envelope;
-        let key = policy.order.key_of(record).map(|key| (letter.task, key));
-        if key.is_some_and(|key| self.versions.is_blocker(key, record)) {
+        let mut reading = self.reader.read(letter, copy)?;
+        let task = letter.task;
+        let known = self.versions.view(task, &reading.envelope);
+        if known.retry == Some(BlockedBy::Itself) {
             return Err(NoCall::Retrying);
         }
-        if let Some(key) = key
-            && policy.order.is_strict()
-        {
-            if self.versions.is_head(key, record) {
-                let fails = reading.defect.is_some() && !reading.is_filtered;
-                let stop = fails.then(|| Stop {
-                    case: letter.id.clone(),
-                    since: self.client.now(),
-                });
-                self.versions.assume_stop(key, stop);
-            } else if !reading.is_filtered {
-                return Err(NoCall::Held);
-            }
-        }
-        // The contiguous guard counts the version of a record that the filter excludes.
-        let is_counted = policy.order.mode.is_contiguous() && reading.defect.is_none();
-        if reading.is_filtered && !is_counted {
-            return Err(NoCall::Filtered);
-        }
+        let is_head = !policy.order.is_strict() || known.is_head(ReadAs::Copy);
         let place = (letter.place.partition, letter.place.offset);
-        let by_offset = self.orders.get(&place).copied();
-        // The rank in the source replaces any other fate.
-        if let Some((reason, _)) = reading.defect
-            && !matches!(
-                by_offset,
-                Some(OffsetOrder::Superseded | OffsetOrder::Unknown)
-            )
-        {
-            return Err(NoCall::Rejected(reason));
-        }
-        let is_forced = record
-            .life
-            .replay
-            .as_ref()
-            .is_some_and(|replay| replay.is_forced);
-        let version = match key.map(|key| self.versions.predict(key, record, by_offset)) {
-            Some(Err(cause)) if is_forced && cause != NoCall::Gap => None,
-            verdict => verdict.transpose()?.flatten(),
+        let candidate = Candidate {
+            task,
+            case_floor: None,
+            lane: Lane::Replay,
+            read_as: ReadAs::Copy,
+            is_filtered: reading.is_filtered,
         };
-        let limit = if reading.is_filtered {
-            None
-        } else {
-            policy.failure.expires_after
+        // The rank in the source replaces any other fate. `Force` passes without a version.
+        let decision = match (reading.intake, self.orders.get(&place)) {
+            (Intake::Undecoded, _) => return Err(NoCall::Undecoded),
+            (Intake::Filtered, _) => Decision::Force,
+            (_, Some(OffsetOrder::Superseded)) => return Err(NoCall::Stale),
+            (_, Some(OffsetOrder::Unknown)) => return Err(NoCall::Rejected(Reason::NoVersion)),
+            (Intake::Rejected(..), _) if !is_head => return Err(NoCall::Held),
+            (Intake::Rejected(verdict, detail), _) => Decision::Reject(verdict.reason, detail),
+            // It is the last record of its key, so it is held or retried itself.
+            (_, Some(OffsetOrder::Scanned)) if known.retry.is_some() => {
+                return Err(NoCall::Retrying);
+            }
+            (_, Some(OffsetOrder::Scanned)) => Decision::Force,
+            (Intake::Ready | Intake::Delayed(_), Some(OffsetOrder::Guarded) | None) => {
+                admission::admit(policy, &mut reading.envelope, candidate, &known)
+            }
         };
-        if limit.is_some_and(|limit| has_expired(record, limit, reading.due)) {
-            return Err(NoCall::Expired);
+        let record = &*reading.envelope;
+        if policy.order.is_strict() && is_head {
+            let stop = matches!(decision, Decision::Reject(..)).then(|| Stop {
+                case: letter.id.clone(),
+                since: self.client.now(),
+            });
+            self.versions.assume_stop(task, record, stop);
         }
-        if let Some((key, version)) = key.zip(version) {
-            self.versions.assume_success(key, record, version);
+        let limit = policy.failure.expires_after;
+        let is_expired = limit.is_some_and(|limit| has_expired(record, limit, reading.due));
+        match decision {
+            Decision::Hold(Hold::Gap) => return Err(NoCall::Gap),
+            Decision::Hold(Hold::Turn | Hold::Tier) => return Err(NoCall::Held),
+            Decision::Drop(why) => return Err(why.into()),
+            Decision::Reject(reason, _) => return Err(NoCall::Rejected(reason)),
+            _ if is_expired && !reading.is_filtered => return Err(NoCall::Expired),
+            Decision::Admit => self.versions.assume_success(task, record),
+            Decision::Force => {}
         }
         if reading.is_filtered {
             return Err(NoCall::Filtered);
         }
         Ok(())
+    }
+}
+
+impl<'a> CopyReader<'a> {
+    pub(super) const fn new(client: &'a PipelineClient) -> Self {
+        Self {
+            client,
+            unavailable: BTreeSet::new(),
+        }
+    }
+
+    /// Reads the `copy` of `letter`.
+    pub(super) fn read(
+        &mut self,
+        letter: &DeadLetter,
+        mut copy: Record,
+    ) -> Result<Reading, NoCall> {
+        let policy = &self.client.pipeline.policy;
+        let now = copy.timestamp;
+        let schema = letter.schema_id();
+        let mut codec = self.client.codec();
+        let records = slice::from_mut(&mut copy);
+        if self.unavailable.contains(&schema)
+            || codec.decode_lane(Lane::Replay, records, &mut Awaited::one_try()) == 0
+        {
+            self.unavailable.insert(schema);
+            return Err(NoCall::Undecoded);
+        }
+        let is_filtered = !codec.take_filtered().is_empty();
+        let replay = read_replay_record(&copy, policy)
+            .map_err(|_| NoCall::Rejected(Reason::BadControlHeader))?;
+        let mut envelope = Arc::new(replay.envelope);
+        let found = Inspection {
+            decoding: copy.decoded,
+            is_filtered,
+        };
+        let intake = Intake::of_first_delivery(policy, &mut envelope, replay.named, &found, now);
+        let due = if let Intake::Delayed(due) = intake {
+            due
+        } else {
+            now
+        };
+        Ok(Reading {
+            envelope,
+            is_filtered,
+            intake,
+            due: replay.due.map_or(due, |delayed| delayed.max(due)),
+        })
     }
 }
 

@@ -232,7 +232,10 @@ impl Checker {
             let stored = cluster.log(*place).at(*offset);
             let reason =
                 stored.and_then(|stored| lineage::text(&stored.record.headers, "redrive-reason"));
-            matches!(reason, Some("version-gap" | "version-conflict"))
+            matches!(
+                reason,
+                Some("version-gap" | "version-conflict" | "version-before-first")
+            )
         };
         let nothing = fate.outputs + fate.tiers.len() + fate.dead.len() + fate.stale.len() == 0;
         let is_late = count(&self.policy.order).is_some()

@@ -46,6 +46,8 @@ pub(super) struct HeldRecords {
     left: BTreeSet<(TaskKey, i64)>,
     /// The versions that the current transaction applies.
     applies: BTreeMap<TaskKey, i64>,
+    /// The first version of each sequence that it writes.
+    starts: BTreeMap<TaskKey, i64>,
     /// The records that the current transaction consumes.
     pub(super) consumed: BTreeSet<RecordOrigin>,
     /// For each key with contiguous versions: the applied version and the first version.
@@ -197,11 +199,14 @@ impl Checker {
         let mut consumed = Vec::new();
         self.holds.left.clear();
         self.holds.applies.clear();
+        self.holds.starts.clear();
         for (place, _, stored) in cluster.written(serial, Topic::State) {
             if let Some((key, Some(applied))) = applied_in(&stored.record) {
-                self.holds
-                    .applies
-                    .insert((place.partition, key), applied.version.0);
+                let key = (place.partition, key);
+                if let Some(first) = applied.first {
+                    self.holds.starts.insert(key.clone(), first.0);
+                }
+                self.holds.applies.insert(key, applied.version.0);
             }
             let Some((key, at, is_written)) = held_in(&stored.record) else {
                 continue;
@@ -395,12 +400,12 @@ impl Checker {
             let wrong = match self.histories[&source].state {
                 State::Emitted => !emitted.entry(key).or_default().insert(version),
                 State::Dropped => {
-                    let known = applied.is_some_and(|(applied, _)| version <= applied);
-                    let early = matches!(rules.first, First::At(first) if version < first.0);
+                    let known = applied
+                        .is_some_and(|(applied, first)| (first..=applied).contains(&version));
                     let at = (key, version);
                     let copy =
                         self.holds.standing.contains_key(&at) || self.holds.left.contains(&at);
-                    !(known || early || copy)
+                    !(known || copy)
                 }
                 State::Unread | State::Deferred | State::Waiting(..) | State::Dead => false,
             };
@@ -468,6 +473,24 @@ impl Checker {
             (record.place.partition, key),
             version_of_copy(&stored.record)?,
         ))
+    }
+
+    /// R1 for a dead letter `version-before-first`: the sequence of its key starts after its version.
+    pub(super) fn is_before_first(
+        &self,
+        cluster: &Cluster,
+        consumed: &Consumed,
+        rules: &Contiguous,
+    ) -> bool {
+        let Some((key, version)) = self.counted_of(cluster, consumed) else {
+            return false;
+        };
+        let counted = self.holds.counted.get(&key).map(|(_, first)| first);
+        match (self.holds.starts.get(&key).or(counted), rules.first) {
+            (Some(first), _) => version < *first,
+            (None, First::At(first)) => version < first.0,
+            (None, First::Any) => false,
+        }
     }
 
     /// R1 for a dead letter caused by a gap: the gap exists, no waiting record could fill it, and

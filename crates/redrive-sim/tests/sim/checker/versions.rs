@@ -729,6 +729,8 @@ impl Checker {
             }
             "no-version" if count(&policy.order).is_some() => version.is_none(),
             "version-conflict" if count(&policy.order).is_some() => version.is_some(),
+            "version-before-first" => count(&policy.order)
+                .is_some_and(|rules| self.is_before_first(cluster, record, rules)),
             "cancelled" => is_cancelled(&stored),
             "version-gap" => count(&policy.order)
                 .is_some_and(|rules| self.check_gap_expired(cluster, record, rules, now)),

@@ -4,13 +4,17 @@
 //! or shortly after it. Because the array is sorted, a lookup stops at the first greater hash or
 //! empty slot, and resizing takes a single pass.
 
+use crate::state::guard::Version;
 use crate::state::guard::hash::KeyHash;
-use crate::state::guard::table::{Entry, SHARD_BITS};
+use crate::state::guard::table::SHARD_BITS;
+
+/// The version and the tag of an entry.
+pub(super) type Value = (Version, u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ShardSlot {
     key: KeyHash,
-    entry: Entry,
+    entry: Value,
 }
 
 /// `Option` adds no bytes because hashes are non-zero.
@@ -26,13 +30,13 @@ pub(super) struct Shard {
 }
 
 impl Shard {
-    pub(super) fn get(&self, key: KeyHash) -> Option<Entry> {
+    pub(super) fn get(&self, key: KeyHash) -> Option<Value> {
         let slot = self.slots.get(self.find(key).ok()?)?;
         slot.map(|slot| slot.entry)
     }
 
     /// Returns the previous entry.
-    pub(super) fn set(&mut self, key: KeyHash, entry: Entry) -> Option<Entry> {
+    pub(super) fn set(&mut self, key: KeyHash, entry: Value) -> Option<Value> {
         let slot = ShardSlot { key, entry };
         if let Some(bucket) = self.find(key).ok().and_then(|at| self.slots.get_mut(at)) {
             return bucket.replace(slot).map(|was| was.entry);
@@ -48,7 +52,7 @@ impl Shard {
         None
     }
 
-    pub(super) fn remove(&mut self, key: KeyHash) -> Option<Entry> {
+    pub(super) fn remove(&mut self, key: KeyHash) -> Option<Value> {
         let at = self.find(key).ok()?;
         let (bucket, behind) = self.slots.get_mut(at..)?.split_first_mut()?;
         let removed = bucket.take()?;

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 
 fn entry(number: u64) -> Entry {
-    Entry {
-        version: Version(i64::try_from(number).unwrap()),
-        tag: !number,
-    }
+    Entry::new(Version(i64::try_from(number).unwrap()), !number)
 }
 
 fn table() -> VersionTable {

@@ -144,6 +144,14 @@ fn the_contiguous_guard_counts_a_filtered_version_and_holds_one_after_a_gap() {
 }
 
 #[test]
+fn a_version_before_the_first_fails_unless_it_is_forced() {
+    let letters = [letter(r#"{"v":0}"#, 0)];
+    assert_eq!(fates(CONTIGUOUS, "", &letters), ["version-before-first"]);
+    let forced = fates(CONTIGUOUS, "force-version = true", &letters);
+    assert_eq!(forced, ["called"]);
+}
+
+#[test]
 fn an_edit_is_refused_if_its_value_would_end_the_case_without_a_call() {
     let client = client(&format!("{FILTER}\n{LATEST}"));
     let letter = letter("{", 0);
