@@ -10,8 +10,10 @@ use crate::config::policy::{OrderMode, Policy};
 use crate::operator::case::CaseFloor;
 use crate::record::class::Reason;
 use crate::record::envelope::Envelope;
+use crate::record::headers::held_fate::HeldFate;
 use crate::record::headers::{input, job, place};
 use crate::record::position::{Lane, Partition, TierIndex};
+use crate::state::guard::extract::EMPTY_KEY;
 use crate::state::guard::{Entry, KeyHash};
 use crate::state::tail::{self, OrderEpoch, Place, Standing, Tail};
 use crate::state::{Attempts, Blockers, SourceOrder};
@@ -111,6 +113,9 @@ pub fn admit(
 ) -> Decision {
     let order = &policy.order;
     latest::align_version(policy, envelope, key);
+    if candidate.read_as == ReadAs::Held && order.key_of(envelope).is_none() {
+        return release_without_key(policy, envelope);
+    }
     if !candidate.is_filtered && key.standing(envelope) != Standing::Clear {
         return Decision::Drop(Dropped::Overtaken);
     }
@@ -205,6 +210,23 @@ fn wait_for_turn(
         return can_wait.then_some(Hold::Tier);
     }
     Some(Hold::Turn)
+}
+
+/// Releases up to 0.5.0 have held records under an empty key. Such a record ends as if it arrived now,
+/// and nothing may wait for it.
+fn release_without_key(policy: &Policy, envelope: &Envelope) -> Decision {
+    match HeldFate::of(envelope) {
+        // The caller gives it that fate instead of a call.
+        Some(HeldFate::DeadLetter { .. } | HeldFate::Unreadable { .. } | HeldFate::Filtered) => {
+            Decision::Admit
+        }
+        Some(HeldFate::Due(_)) | None if policy.order.needs_key() => {
+            Decision::Reject(Reason::NoKey, EMPTY_KEY.to_owned())
+        }
+        // From the tier, it is handled beside the others, and its retry blocks nothing.
+        Some(HeldFate::Due(_)) | None if has_tiers(policy) => Decision::Hold(Hold::Tier),
+        Some(HeldFate::Due(_)) | None => Decision::Admit,
+    }
 }
 
 fn has_tiers(policy: &Policy) -> bool {

@@ -185,18 +185,16 @@ pub fn is_joined(envelope: &Envelope, policy: &Policy) -> bool {
 
 /// Computes the joined order key of an envelope of a pipeline with `sources`.
 pub fn order_key(envelope: &Envelope, by: &OrderKey) -> Option<Bytes> {
-    let key = match by {
-        OrderKey::Record | OrderKey::Partition => &envelope.key,
-        OrderKey::Value(_) => &envelope.order_key,
-    };
-    key_at(&envelope.origin, by, key.as_deref())
+    let key = by.select(envelope.key.as_deref(), envelope.order_key.as_deref())?;
+    Some(key_at(&envelope.origin, by, key))
 }
 
-pub(crate) fn key_at(origin: &Origin, by: &OrderKey, key: Option<&[u8]>) -> Option<Bytes> {
+/// Joins a [selected](OrderKey::select) key with the topic of its record.
+pub(crate) fn key_at(origin: &Origin, by: &OrderKey, key: &[u8]) -> Bytes {
     let join = |key: &[u8]| source_key::join(origin.topic.as_str(), key);
     match by {
-        OrderKey::Partition => Some(join(origin.partition.to_string().as_bytes())),
-        OrderKey::Record | OrderKey::Value(_) => key.map(join),
+        OrderKey::Partition => join(origin.partition.to_string().as_bytes()),
+        OrderKey::Record | OrderKey::Value(_) => join(key),
     }
 }
 

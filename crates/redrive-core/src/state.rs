@@ -13,7 +13,7 @@ pub use attempts::{Attempts, EarlierFailure, Floor, GuardKey, StoredAttempts, la
 pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key};
 pub use earlier_bases::{EARLIER_BASES_KEY, EarlierBases};
 pub use forgotten::{FORGOTTEN_KEY, Forgotten};
-pub use held::{Held, TaskClock, clock_key, held_key, is_held_key};
+pub use held::{Held, TaskClock, clock_key, held_key, held_under, is_held_key};
 pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
 pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState, base_on_mirror};

@@ -64,6 +64,9 @@ pub(crate) fn start(
         task.order
             .restore(*keys, &found, first_deferred, cx.policy, cx.now.wall);
     }
+    if task.order.has_obsolete_entries() {
+        cx.commit_queue.request_if_changed(partition);
+    }
     if task.order.has_new_base() {
         // With the old checkpoint, the next owner would raise the base again.
         task.commit.request_checkpoint();

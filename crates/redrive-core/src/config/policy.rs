@@ -17,6 +17,7 @@ use crate::record::envelope::Envelope;
 use crate::record::headers::input::{InputCopy, JoinedKey};
 use crate::record::pointer::Pointer;
 use crate::record::position::{Lane, TierIndex, TopicName};
+use crate::record::source_key;
 use crate::record::version::{Precision, Version};
 use crate::time::format_duration;
 
@@ -193,6 +194,16 @@ impl Policy {
         let has_other_keys = self.order.key != OrderKey::Partition || self.sources.is_some();
         // A consumer's failure is matched with its return when it is first read.
         has_other_keys && self.consumer.is_none()
+    }
+
+    /// Whether an order key, as the state topic has it, is that of records whose own key is empty.
+    /// Only releases up to 0.5.0 store anything under it.
+    pub fn is_empty_key(&self, stored: &[u8]) -> bool {
+        let own = match self.sources {
+            Some(_) => source_key::split(stored).map(|(_, own)| own),
+            None => Some(stored),
+        };
+        self.order.key != OrderKey::Partition && own.is_some_and(<[u8]>::is_empty)
     }
 
     /// The topic through which records return to a team's own consumer, if that is the handler.
@@ -417,6 +428,11 @@ impl OrderPolicy {
         self.is_guarded() || self.holds()
     }
 
+    /// Returns whether a record without an order key is a dead letter. Otherwise it has no order.
+    pub const fn needs_key(&self) -> bool {
+        self.is_guarded() || self.is_strict()
+    }
+
     /// Returns the topic that receives stale records, if any.
     pub const fn stale_output(&self) -> Option<&TopicName> {
         match &self.mode {
@@ -432,11 +448,8 @@ impl OrderPolicy {
         if let Some(JoinedKey::Joined(key)) = InputCopy::of(envelope).map(|copy| &copy.key) {
             return key.as_deref();
         }
-        match &self.key {
-            OrderKey::Record => envelope.key.as_deref(),
-            OrderKey::Partition => Some(&[]),
-            OrderKey::Value(_) => envelope.order_key.as_deref(),
-        }
+        self.key
+            .select(envelope.key.as_deref(), envelope.order_key.as_deref())
     }
 
     /// Returns the locations of the version. Empty without a guard, and for offsets.
@@ -459,6 +472,32 @@ pub enum OrderKey {
     Partition,
     /// A field of the JSON value.
     Value(Pointer),
+}
+
+impl OrderKey {
+    /// Returns the order key of a record with this key and this field in its value. An empty one is no
+    /// key, because many producers write it where they have none. Only a partition has the empty key.
+    pub fn select<'a>(
+        &self,
+        record_key: Option<&'a [u8]>,
+        in_value: Option<&'a [u8]>,
+    ) -> Option<&'a [u8]> {
+        let key = match self {
+            Self::Record => record_key,
+            Self::Partition => return Some(&[]),
+            Self::Value(_) => in_value,
+        };
+        key.filter(|key| !key.is_empty())
+    }
+
+    /// Returns the record key whose partition must not change while its order key has state.
+    pub fn placed_by<'a>(&self, record_key: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        match self {
+            Self::Record => self.select(record_key, None),
+            // A partitioner may hash the empty key, whose records have any order key.
+            Self::Partition | Self::Value(_) => record_key,
+        }
+    }
 }
 
 /// What a pipeline guarantees for the records of one key. In every mode they are handled one at a

@@ -4,6 +4,7 @@
 //! tombstone does not delete the entry. Its headers become the entry's headers, with the control
 //! headers of a tier record.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -16,7 +17,7 @@ use crate::record::headers::held_fate::HeldFate;
 use crate::record::headers::input;
 use crate::record::headers::{self, BadControlHeader};
 use crate::record::position::Offset;
-use crate::record::{Header, Record};
+use crate::record::{Header, Record, source_key};
 use crate::state::guard::Version;
 use crate::state::key_of;
 use crate::time::Timestamp;
@@ -53,6 +54,16 @@ pub struct TaskClock(pub Duration);
 /// records. Under `guard = "contiguous"` the position is the version.
 pub fn held_key(order_key: &[u8], position: i64) -> Bytes {
     key_of(&[HELD, order_key, &position.to_be_bytes()])
+}
+
+/// The order key under which a record is held. Releases up to 0.5.0 also held records whose key is empty.
+pub fn held_under<'a>(order: &OrderPolicy, envelope: &'a Envelope) -> Cow<'a, [u8]> {
+    match order.key_of(envelope) {
+        None if input::is_copy(envelope) => {
+            Vec::from(source_key::join(envelope.origin.topic.as_str(), &[])).into()
+        }
+        key => key.unwrap_or_default().into(),
+    }
 }
 
 /// Returns whether an entry key has the kind of a held record.
@@ -118,6 +129,9 @@ impl<'a> Held<'a> {
     ) -> bool {
         let of_key = match order.key {
             OrderKey::Value(_) => true,
+            OrderKey::Record if self.record_key.is_some_and(<[u8]>::is_empty) => {
+                *held_under(order, envelope) == *key
+            }
             OrderKey::Record | OrderKey::Partition if input::is_copy(envelope) => {
                 ingest::order_key(envelope, &order.key).as_deref() == Some(key)
             }

@@ -103,14 +103,14 @@ impl SourceScan {
 /// Returns the order key of a record in the topic that the tasks read, unless it is in the value.
 /// With `sources`, the key is joined, and the timestamp is that of the source record.
 pub fn scanned<'a>(policy: &Policy, record: &'a Record) -> Option<(Cow<'a, [u8]>, LastRecord)> {
-    let key = undecoded_key(&policy.order.key, record)?;
+    let key = policy.order.key.select(record.key.as_deref(), None)?;
     if policy.sources.is_none() {
         return Some((key.into(), record.into()));
     }
     let Copied {
         origin, timestamp, ..
     } = Copied::read(&record.headers).ok()?;
-    let key = ingest::key_at(&origin, &policy.order.key, Some(key))?;
+    let key = ingest::key_at(&origin, &policy.order.key, key);
     let offset = record.offset;
     Some((Vec::from(key).into(), LastRecord { offset, timestamp }))
 }
@@ -155,15 +155,6 @@ impl SourceRank {
             (Self::Last, Completeness::Complete) => self,
             (Self::Last | Self::Superseded | Self::Unknown, _) => Self::Unknown,
         }
-    }
-}
-
-/// Returns the order key of a record, unless it is in the value.
-pub fn undecoded_key<'a>(key: &OrderKey, record: &'a Record) -> Option<&'a [u8]> {
-    match key {
-        OrderKey::Record => record.key.as_deref(),
-        OrderKey::Partition => Some(&[]),
-        OrderKey::Value(_) => None,
     }
 }
 

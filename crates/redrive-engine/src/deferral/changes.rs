@@ -131,10 +131,12 @@ impl Deferral {
             }
             if has_body || settled.read_from != ReadFrom::Deferred(offset) {
                 let chunk = chunks.entry(ChunkId::of(offset)).or_insert_with_key(stored);
+                // The index of keys still lists a record that 0.5.0 has stored under an empty key.
+                let listed = || self.stored.get(offset)?.key;
                 chunk.insert(Deferred {
                     offset,
                     tenant: &settled.tenant,
-                    key: digest(&settled.envelope, order),
+                    key: digest(&settled.envelope, order).or_else(listed),
                 });
             }
         }

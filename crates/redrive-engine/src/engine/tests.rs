@@ -54,6 +54,7 @@ mod crash_isolation;
 mod decoded;
 mod deliver;
 mod deployment;
+mod empty_key;
 mod expiry;
 mod filter;
 mod guard_fixture;

@@ -67,7 +67,8 @@ pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
         return true;
     };
     let offset = next.record.offset;
-    match check.check(task.partition, offset, next.record.key.as_deref()) {
+    let key = cx.policy.order.key.placed_by(next.record.key.as_deref());
+    match check.check(task.partition, offset, key) {
         PlacementVerdict::Read => return true,
         PlacementVerdict::LookUp => cx.outbox.push(Output::CountPartitions(TaskRestore {
             partition: task.partition,

@@ -203,6 +203,9 @@ pub(crate) fn check_skip(
             "pipeline `{pipeline}` has `sources`: name the topic of the key with --source-topic"
         ));
     }
+    if policy.is_empty_key(key) {
+        return Err("an empty key has no versions".to_owned());
+    }
     let shown = |version| shown_version(version, masks_versions(policy));
     let last = shown(to);
     let next = to

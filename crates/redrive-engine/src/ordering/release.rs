@@ -95,6 +95,10 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         };
         envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(own_key));
         ingest::join_key(&mut envelope, cx.policy);
+        if cx.policy.is_empty_key(key) {
+            // Its fate must store no version.
+            envelope.version = None;
+        }
         let tenant = scheduled_as(named, &envelope, cx.policy);
         Some((
             record.offset,

@@ -12,7 +12,7 @@ use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::guard::{KeyHash, fingerprint};
 use redrive_core::state::{
     Applied, EARLIER_BASES_KEY, FORGOTTEN_KEY, GuardKey, OFFSET_BASE_KEY, TaskClock, applied_key,
-    blockers_key, clock_key, held_key, late_value,
+    blockers_key, clock_key, held_key, held_under, late_value,
 };
 use redrive_core::time::{Now, Timestamp};
 use redrive_core::worker::event::{Part, Write};
@@ -36,6 +36,7 @@ use crate::write::KeyValue;
 pub(crate) struct KeyWrites {
     saves_clock: bool,
     saves_base: bool,
+    deletes_obsolete: bool,
     /// How many blocker entries it corrects after an orphan check.
     corrections: usize,
     /// Whether it takes the changes of the attempted versions and the tails.
@@ -59,6 +60,7 @@ impl KeyWrites {
             || lane::taken(&task.lanes, Lane::Control, counts).any(Settled::cancels_source_record);
         Self {
             saves_attempts,
+            deletes_obsolete: saves_attempts && !store.obsolete.is_empty(),
             saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),
             is_awaited: saves_attempts
                 && !store.waiting.is_empty()
@@ -78,7 +80,7 @@ impl KeyWrites {
 
     /// Whether they are worth a transaction of their own.
     pub(crate) const fn are_needed(self) -> bool {
-        self.saves_clock || self.corrections > 0 || self.is_awaited
+        self.saves_clock || self.corrections > 0 || self.deletes_obsolete || self.is_awaited
     }
 
     pub(crate) const fn saves_clock(self) -> bool {
@@ -141,7 +143,10 @@ impl NewestEffects {
         if let Some(position) = settled.read_from.held_position()
             && settled.fate.hold_position().is_none()
         {
-            put(held_key(name(), position), None);
+            put(
+                held_key(&held_under(order, &settled.envelope), position),
+                None,
+            );
         }
     }
 }
@@ -234,6 +239,9 @@ pub(crate) fn task_entries(keys: &KeyOrder, plan: KeyWrites, now: Now) -> Vec<Ke
     let Some(store) = keys.store.as_deref() else {
         return entries;
     };
+    if plan.deletes_obsolete {
+        entries.extend(store.obsolete.iter().map(|key| (key.clone(), None)));
+    }
     if plan.saves_clock {
         let clock = TaskClock(store.clock.elapsed(now.mono));
         entries.push((clock_key(), Some(clock.to_bytes())));
@@ -274,6 +282,9 @@ pub(crate) fn on_committed(
         return breaches;
     };
     store.needs_clock_save &= !plan.saves_clock;
+    if plan.deletes_obsolete {
+        store.obsolete.clear();
+    }
     if let Some(offsets) = &mut store.offsets {
         offsets.is_saved |= plan.saves_base;
     }

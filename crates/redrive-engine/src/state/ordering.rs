@@ -93,6 +93,13 @@ impl KeyOrder {
         self.store.as_mut()?.tails.as_mut()
     }
 
+    /// Whether the state topic has entries that the next transaction deletes.
+    pub(crate) fn has_obsolete_entries(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| !store.obsolete.is_empty())
+    }
+
     /// Whether offsets have a base that the state topic does not have yet.
     pub(crate) fn has_new_base(&self) -> bool {
         let offsets = self.store.as_ref().and_then(|store| store.offsets.as_ref());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use super::RepartitionRequest;
-use redrive_core::config::policy::Policy;
+use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::redact::{Redaction, Redactor};
@@ -46,7 +46,7 @@ impl<'a> SourceScanner<'a> {
     pub(super) fn scan(
         &mut self,
         logs: &RangeReader,
-        topic: &TopicName,
+        (topic, by): (&TopicName, &OrderKey),
         (layout, before): (Layout, NonZeroU32),
         first: impl Fn(Partition) -> Option<Offset>,
         is_finished: impl Fn(Partition, Offset) -> bool,
@@ -61,7 +61,7 @@ impl<'a> SourceScanner<'a> {
             Some(first(on)?.min(previous.unwrap_or(Offset(i64::MAX))))
         });
         logs.read_all(&recent, |on, record| {
-            let key = record.key.as_deref();
+            let key = by.placed_by(record.key.as_deref());
             let explained = key.filter(|key| !layout.is_unexplained(key, on));
             let is_new = self.ends.get(&on).is_some_and(|end| record.offset >= *end);
             if is_new && explained.is_some_and(|key| layout.strands(key, on)) {

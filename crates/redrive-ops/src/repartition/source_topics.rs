@@ -149,7 +149,8 @@ impl Continuation<'_> {
         let scanner = self.scanners.entry(name.clone());
         let scanner = scanner.or_insert_with(|| SourceScanner::new(request));
         let first = |on| topic.positions.get(&on).copied();
-        let scanned = scanner.scan(&self.copier, name, (layout, topic.from), first, |_, _| {
+        let source = (name, &self.tasks.pipeline().policy.order.key);
+        let scanned = scanner.scan(&self.copier, source, (layout, topic.from), first, |_, _| {
             false
         })?;
         let mut waits = Vec::from_iter(scanner.producers_wait(name));

@@ -178,9 +178,13 @@ impl<'a> Surveyor<'a> {
                     .is_some_and(|progress| progress.is_committed(offset))
             };
             let counts = (self.layout, before);
-            let scanned = self
-                .scanner
-                .scan(&self.logs, source, counts, first, is_finished)?;
+            let scanned = self.scanner.scan(
+                &self.logs,
+                (source, &self.pipeline.policy.order.key),
+                counts,
+                first,
+                is_finished,
+            )?;
             if !accepts {
                 survey.report.refusals = scanned.refusals(source, &self.pipeline.policy);
             }
@@ -225,7 +229,8 @@ impl<'a> Surveyor<'a> {
             let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
             let mut holds_up = false;
             backlog::each_waiting(&self.logs, lane, topic, |task, record| {
-                let is_in_the_way = match &record.key {
+                let key = policy.order.key.placed_by(record.key.as_deref());
+                let is_in_the_way = match key {
                     _ if *topic == policy.control => is_pending_request(tasks, task, &record),
                     Some(key) => {
                         backlog.add_waiting(task, key);
@@ -236,7 +241,7 @@ impl<'a> Surveyor<'a> {
                 };
                 if is_in_the_way {
                     *counts.entry(task).or_default() += 1;
-                    holds_up |= record.key.is_none() || *topic == policy.control;
+                    holds_up |= key.is_none() || *topic == policy.control;
                 }
             })?;
             survey.is_held_up |= holds_up;

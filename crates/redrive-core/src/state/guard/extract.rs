@@ -13,6 +13,9 @@ use crate::state::guard::{Precision, Version};
 /// An invalid version is truncated to this many characters for display.
 const LONGEST_SHOWN: usize = 40;
 
+/// The detail of a dead letter whose order key is empty.
+pub(crate) const EMPTY_KEY: &str = "ordering needs a key, but the key is empty";
+
 /// A version field before it is parsed.
 enum RawVersion<'a> {
     InHeader(&'a Header),
@@ -36,8 +39,7 @@ pub fn read_order(
         ingest::join_key(Arc::make_mut(envelope), policy);
     }
     let order = &policy.order;
-    // In these modes, a record without a key is handled, and has no order.
-    if matches!(order.mode, OrderMode::None | OrderMode::Key) {
+    if !order.needs_key() {
         return Ok(());
     }
     if order.key_of(envelope).is_none() {
@@ -149,6 +151,10 @@ pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Deco
 /// Explains why a record has no order key.
 pub fn no_key(key: &OrderKey, envelope: &Envelope, decoded: Option<&Decoded>) -> String {
     match key {
+        OrderKey::Record if envelope.key.is_some() => EMPTY_KEY.to_owned(),
+        OrderKey::Value(pointer) if envelope.order_key.is_some() => {
+            format!("the order key `{pointer}` in the value is empty")
+        }
         OrderKey::Record | OrderKey::Partition => {
             "ordering needs a record key, but the key is null".to_owned()
         }

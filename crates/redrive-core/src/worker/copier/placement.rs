@@ -8,6 +8,7 @@ use crate::record::source_key;
 use crate::state::repartition::Partitioner;
 
 /// The input partition of a source record. State is stored by it, so the result must never change.
+/// So an empty key is hashed like any other, although its records have no order.
 pub fn place(
     placement: Placement,
     origin: &Origin,

@@ -124,6 +124,14 @@ fn skips_cover_the_versions_from_the_first_on_and_no_earlier_one() {
 }
 
 #[test]
+fn an_empty_key_has_no_versions_to_skip() {
+    let mut fixture = GuardFixture::new(contiguous(60));
+    let request = request(&fixture, "", 5);
+    fixture.fetch(Lane::Control, request);
+    assert_eq!(answered(&mut fixture).0, RequestStatus::Refused);
+}
+
+#[test]
 fn held_versions_that_are_skipped_end_without_effect() {
     let mut fixture = holding(&[12, 14, 16]);
     let words = assert_applied(&mut fixture, 14);

@@ -9,7 +9,9 @@ use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
 use redrive_core::state::repartition::Placed;
-use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, Stop, applied_key};
+use redrive_core::state::{
+    DeadPredecessor, GuardKey, Keys, SourceOrder, Stop, applied_key, blockers_key, stop_key,
+};
 use redrive_core::time::Monotonic;
 
 use super::attempts::{AttemptedVersions, Unapplied};
@@ -70,6 +72,8 @@ pub(crate) struct KeyStore {
     /// Retries may wait in a tier that this worker does not read, where no orphan check finds them.
     pub(crate) has_unread_tier: bool,
     pub(crate) expiry: Option<ExpiryPass>,
+    /// The keys of the state entries that the restore has ignored, until their deletion is committed.
+    pub(crate) obsolete: Vec<Bytes>,
 }
 
 /// The last settled, uncommitted record of a key that later ones depend on.
@@ -92,7 +96,7 @@ impl Staged {
 impl KeyStore {
     /// Builds the store from the content of the state topic.
     pub(crate) fn new(
-        keys: Keys,
+        mut keys: Keys,
         offsets: Option<OffsetVersions>,
         tails: Option<Tails>,
         policy: &Policy,
@@ -100,6 +104,7 @@ impl KeyStore {
     ) -> Self {
         let order = &policy.order;
         let mode = order.mode.clone();
+        let obsolete = unblock_empty_keys(&mut keys, policy);
         let Keys {
             versions,
             held: records,
@@ -167,6 +172,7 @@ impl KeyStore {
             orphan_timer_set: false,
             has_unread_tier,
             expiry: None,
+            obsolete,
         }
     }
 
@@ -271,7 +277,10 @@ impl KeyStore {
             };
             self.held
                 .on_settled(key, settled, self.mode.is_contiguous());
-            if order.is_strict() && settled.fate.opens_case() {
+            if order.is_strict()
+                && settled.fate.opens_case()
+                && order.key_of(&settled.envelope).is_some()
+            {
                 self.stops.on_dead_letter(key, at);
             }
             if settled.fate.hold_position().is_some() && self.stops.get(key).is_some() {
@@ -427,6 +436,22 @@ impl KeyStore {
         };
         Some(Effect { key, newest })
     }
+}
+
+/// Removes the blockers and the stops that 0.5.0 has stored for records with an empty key, and returns
+/// the keys of their entries. Those records now have no key, so no fate would end them.
+fn unblock_empty_keys(keys: &mut Keys, policy: &Policy) -> Vec<Bytes> {
+    let mut obsolete = Vec::new();
+    let mut keeps = |name: &[u8], entry_key: fn(&[u8]) -> Bytes| {
+        let is_empty = policy.is_empty_key(name);
+        if is_empty {
+            obsolete.push(entry_key(name));
+        }
+        !is_empty
+    };
+    keys.blockers.retain(|name, _| keeps(name, blockers_key));
+    keys.stops.retain(|name, _| keeps(name, stop_key));
+    obsolete
 }
 
 /// The marker for a dead letter that later versions of its key are or may be held behind.

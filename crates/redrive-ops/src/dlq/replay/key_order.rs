@@ -73,7 +73,7 @@ fn by_version(letters: &VecDeque<DeadLetter>, policy: &Policy) -> Groups {
 
 fn record_key<'a>(letter: &'a DeadLetter, policy: &Policy) -> Option<&'a [u8]> {
     if policy.order.key == OrderKey::Record {
-        letter.record.key.as_deref()
+        OrderKey::Record.select(letter.record.key.as_deref(), None)
     } else {
         None
     }
@@ -111,7 +111,7 @@ mod tests {
             let origin = Origin::read(origin).unwrap();
             let mut headers = origin_headers(&origin, Timestamp::from_millis(*born)).to_vec();
             headers.push(header(name::FIRST_FAILED_AT, failed));
-            let key = Some(*key).filter(|key| !key.is_empty()).map(Bytes::from);
+            let key = Some(Bytes::from(*key));
             let record = record(Timestamp::from_millis(1_000), key, None, headers);
             DeadLetter::new(&TopicName::new("dlq"), Partition(0), record)
         };

@@ -716,7 +716,7 @@ impl Checker {
         let rules = rules(&policy.order);
         let holds = match reason {
             "no-key" => {
-                policy.order.keeps_state() && order_key(&policy.order, &stored.record).is_none()
+                policy.order.needs_key() && order_key(&policy.order, &stored.record).is_none()
             }
             // The state may not cover a copy any more, and the source may not show its place.
             "no-version" if policy.order.uses_offsets() => {
