@@ -321,7 +321,7 @@ table!(
     const KEY: Setting = key(
         "key",
         &Shape::AnyOf(&[Shape::Words(&KEY_WORDS), Shape::Choice(&ORDER_KEY_TABLE)]),
-        r#"The order key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. `"partition"` treats a whole partition as one key. Default: {default}."#,
+        r#"The order key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. A null or empty key is no key. `"partition"` treats a whole partition as one key. Default: {default}."#,
     )
     .with_default("record-key");
 
@@ -399,7 +399,7 @@ table!(
     const FIRST: Setting<First> = key(
         "first",
         &Parsed(Shape::AnyOf(&[Shape::Words(&["any"]), Shape::Integer]), holding::first),
-        r#"The first version of a key under `"contiguous"`. `"any"` takes the first that arrives. Default: {default}."#,
+        r#"The first version of a key under `"contiguous"`. `"any"` takes the first that arrives. An earlier version becomes a dead letter `version-before-first`. Default: {default}."#,
     )
     .with_default("any");
 
