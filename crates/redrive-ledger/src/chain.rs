@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use super::hold::Holds;
 use super::kind::{Findings, Kind};
 use super::ledger::{Commits, Reasons};
 use super::life::{Copy, End, Life, Spot, Step};
 use super::lives::Origin;
-use super::{Ends, Part, Report, Role, Rules};
+use super::{Cut, Ends, Part, Report, Role, Rules};
 
 /// Reasons of dead letters that were not delivered when they got them.
 const UNDELIVERED: [&str; 14] = [
@@ -33,6 +34,7 @@ const NOT_TAKEN: [&str; 2] = ["too-large", "refused"];
 pub(crate) struct Known<'a> {
     pub(crate) rules: &'a Rules,
     pub(crate) reasons: &'a Reasons,
+    pub(crate) holds: &'a Holds,
     pub(crate) ends: &'a BTreeMap<Part, Ends>,
     pub(crate) partition: i32,
     pub(crate) life: &'a Life,
@@ -43,6 +45,8 @@ pub(crate) struct Known<'a> {
 pub(crate) enum Whereabouts {
     Unread,
     Waiting,
+    /// In the state topic.
+    Held,
     Emitted,
     Dead,
     /// Its last step was deleted by retention before it was consumed.
@@ -60,7 +64,11 @@ impl Known<'_> {
                 Whereabouts::Emitted
             };
         }
-        if self
+        if commits.cover(last.part, last.offset)
+            && self.holds.is_held((self.partition, self.life.offset))
+        {
+            Whereabouts::Held
+        } else if self
             .ends
             .get(&last.part)
             .is_some_and(|ends| last.offset < ends.start)
@@ -86,6 +94,13 @@ impl Known<'_> {
         match self.whereabouts(commits) {
             Whereabouts::Unread => report.unread += 1,
             Whereabouts::Waiting => report.waiting += 1,
+            Whereabouts::Held => {
+                report.held += 1;
+                if self.rules.cut == Cut::Drained {
+                    let what = "still held after the drain".to_owned();
+                    findings.find(Kind::Lag, self.origin(), what);
+                }
+            }
             Whereabouts::Emitted => report.emitted += 1,
             Whereabouts::Dead => report.died += 1,
             Whereabouts::Lost(_) if superseded.contains(&(self.partition, self.life.offset)) => {

@@ -61,16 +61,17 @@ struct Call {
     applied_by: Vec<Model>,
 }
 
-/// Checks the row of every key in both models, and returns the number of keys.
+/// Checks the row of every key in both models. Returns the number of keys, and of those that end
+/// at an old value in either model.
 pub(crate) fn check(
     rules: &Rules,
     lives: &Lives,
     versions: &Versions,
     writes: &[Write],
     findings: &mut Findings,
-) -> usize {
+) -> (usize, usize) {
     let mut rows: BTreeMap<Key, Row> = BTreeMap::new();
-    for (partition, life) in lives.iter() {
+    for (partition, life) in lives.iter().filter(|(_, life)| life.print.has_key()) {
         let row = rows.entry((partition, life.print.key)).or_default();
         if life.ends.iter().any(|end| end.reason.is_none()) {
             let origin = (partition, life.offset);
@@ -94,7 +95,9 @@ pub(crate) fn check(
             .iter_mut()
             .filter_map(|(model, applies)| applies(write).then_some(*model))
             .collect();
-        let row = rows.entry((origin.0, life.print.key)).or_default();
+        let Some(row) = rows.get_mut(&(origin.0, life.print.key)) else {
+            continue;
+        };
         row.calls.push(Call {
             origin,
             version,
@@ -102,7 +105,9 @@ pub(crate) fn check(
             applied_by,
         });
     }
+    let mut old_rows = 0;
     for row in rows.values() {
+        let mut is_old = false;
         let mut find = |kind, (partition, offset): Origin, what: &str| {
             let place = rules.place(Role::Source, partition, offset);
             findings.find(kind, place, format!("{what}; calls: {}", row.history()));
@@ -111,6 +116,7 @@ pub(crate) fn check(
             if let Some((version, origin)) = row.emitted
                 && row.applied(model).last().map(|call| call.version) < Some(version)
             {
+                is_old = true;
                 find(
                     Kind::OldRow,
                     origin,
@@ -118,6 +124,7 @@ pub(crate) fn check(
                 );
             }
         }
+        old_rows += usize::from(is_old);
         if let Some(call) = row.late_retry().or_else(|| row.late_first_effect()) {
             find(
                 Kind::LateCall,
@@ -126,7 +133,7 @@ pub(crate) fn check(
             );
         }
     }
-    rows.len()
+    (rows.len(), old_rows)
 }
 
 impl Row {

@@ -19,7 +19,7 @@ pub enum Role {
     DeadLetter,
     /// Where the requests are answered.
     Cases,
-    /// What the tasks keep for themselves. Only its ends and the attempts of stored records are
+    /// What the tasks keep for themselves. Only its ends and the records that it holds are
     /// looked at. Its records must be given after the source.
     State,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::control::{self, Control};
+use super::hold::Holds;
 use super::kind::{Findings, Kind};
 use super::lanes;
 use super::life::{Call, Copy, End, Life, Spot};
@@ -22,6 +23,7 @@ const LONGEST_ID: usize = 256;
 pub struct Ledger {
     pub(crate) rules: Rules,
     pub(crate) lives: Lives,
+    pub(crate) holds: Holds,
     pub(crate) requests: Requests,
     pub(crate) commits: Commits,
     pub(crate) ends: BTreeMap<Part, Ends>,
@@ -52,6 +54,7 @@ impl Ledger {
         Self {
             rules,
             lives: Lives::default(),
+            holds: Holds::default(),
             requests: Requests::default(),
             commits: Commits::default(),
             ends: BTreeMap::new(),
@@ -86,7 +89,10 @@ impl Ledger {
             Role::Control | Role::Cases => {
                 self.requests.take(&self.rules, seen, &mut self.findings)
             }
-            Role::State => self.stored(seen),
+            Role::State => {
+                self.stored(seen);
+                return self.holds.take(&self.rules, seen);
+            }
             Role::Output => self.report.output += 1,
             Role::Tier(_) => self.report.copies += 1,
             Role::DeadLetter => {}
@@ -170,6 +176,7 @@ impl Ledger {
         let Self {
             rules,
             lives,
+            holds,
             commits,
             ends,
             reasons,
@@ -183,6 +190,7 @@ impl Ledger {
             let known = chain::Known {
                 rules: &rules,
                 reasons: &reasons,
+                holds: &holds,
                 ends: &ends,
                 partition,
                 life,
@@ -196,7 +204,8 @@ impl Ledger {
         requests.check(&rules, &commits, &mut report, &mut findings);
         order::check(&rules, &lives, &mut findings);
         if let Some(writes) = &self.writes {
-            report.rows = data::check(&rules, &lives, &self.versions, writes, &mut findings);
+            (report.rows, report.old_rows) =
+                data::check(&rules, &lives, &self.versions, writes, &mut findings);
         }
         lanes::beyond(&rules, &ends, &commits, &mut findings);
         if rules.cut == Cut::Drained {

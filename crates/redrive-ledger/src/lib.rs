@@ -13,6 +13,7 @@ mod content_id;
 mod control;
 mod data;
 mod history;
+mod hold;
 mod kind;
 mod lanes;
 mod ledger;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::kind::{Findings, Kind};
 use super::lives::Lives;
-use super::{Order, Rules, print};
+use super::{Order, Rules};
 
 pub(crate) fn check(rules: &Rules, lives: &Lives, findings: &mut Findings) {
     let asked = |copies: usize| match rules.order {
@@ -12,7 +12,6 @@ pub(crate) fn check(rules: &Rules, lives: &Lives, findings: &mut Findings) {
         Order::FirstTries => copies == 0,
         Order::All => true,
     };
-    let without_key = print::of(None::<Vec<u8>>);
     // Per source partition and key: the place in the output of the record before.
     let mut last = HashMap::new();
     for (partition, life) in lives.iter().filter(|(_, life)| asked(life.copies.len())) {
@@ -20,7 +19,7 @@ pub(crate) fn check(rules: &Rules, lives: &Lives, findings: &mut Findings) {
         let Some(output) = output else {
             continue;
         };
-        if life.print.key == without_key {
+        if !life.print.has_key() {
             continue;
         }
         let place = (output.at.partition, output.at.offset);

@@ -25,6 +25,11 @@ impl Print {
             foreign: headers.finish(),
         }
     }
+
+    /// A record with a null or empty key has no order.
+    pub(crate) fn has_key(self) -> bool {
+        ![of(None::<Vec<u8>>), of(Some(Vec::<u8>::new()))].contains(&self.key)
+    }
 }
 
 /// Of one thing; that of `None` is that of no bytes.

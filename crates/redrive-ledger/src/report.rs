@@ -45,8 +45,12 @@ pub struct Report {
     pub stale: usize,
     /// Keys that were checked in both models of the handler's data.
     pub rows: usize,
+    /// Those of them that ended at an old value in either model.
+    pub old_rows: usize,
     /// Source records that wait in a tier.
     pub waiting: usize,
+    /// Source records that the state topic holds.
+    pub held: usize,
     /// Source records that are not yet consumed.
     pub unread: usize,
     /// Requests on the control lane.
@@ -79,10 +83,11 @@ impl Report {
         self.lateness.0.sort_unstable();
     }
 
-    /// Whether every record is in exactly one place: in = emitted + dead + stale + waiting + unread, and as many outputs and
-    /// dead letters as were counted by their source records.
+    /// Whether every record is in exactly one place: in = emitted + dead + stale + waiting + held + unread, and as many outputs
+    /// and dead letters as were counted by their source records.
     pub fn balances(&self) -> bool {
-        self.source == self.emitted + self.died + self.stale + self.waiting + self.unread
+        self.source
+            == self.emitted + self.died + self.stale + self.waiting + self.held + self.unread
             && self.output + self.dead_letters() == self.emitted + self.died + self.unproved
     }
 
@@ -147,11 +152,11 @@ impl fmt::Display for Report {
         if self.stale > 0 {
             writeln!(f, "  stale            {:>8}", self.stale)?;
         }
-        if self.waiting + self.unread > 0 {
+        if self.waiting + self.held + self.unread > 0 {
             writeln!(
                 f,
-                "  waiting          {:>8}\n  unread           {:>8}",
-                self.waiting, self.unread
+                "  waiting          {:>8}\n  held             {:>8}\n  unread           {:>8}",
+                self.waiting, self.held, self.unread
             )?;
         }
         writeln!(f, "  retry copies     {:>8}", self.copies)?;
@@ -178,7 +183,12 @@ impl fmt::Display for Report {
             )?;
         }
         if self.rows > 0 {
-            writeln!(f, "  handler rows     {:>8}", self.rows)?;
+            writeln!(f, "  keys             {:>8}", self.rows)?;
+            writeln!(
+                f,
+                "    at an old value{:>8}  at the end, in the handler's data",
+                self.old_rows
+            )?;
         }
         let always = [Kind::Lost, Kind::Doubled, Kind::Early];
         for kind in Kind::ALL {

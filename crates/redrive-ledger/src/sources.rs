@@ -202,7 +202,12 @@ impl<'a> Copies<'a> {
             seen.value.clone_from(&real.value);
             seen.headers.clone_from(&real.headers);
         }
-        if let Some(key) = &mut seen.key {
+        // The key of a state entry must stay that of its tombstone.
+        if let Some(key) = seen
+            .key
+            .as_mut()
+            .filter(|key| seen.role != Role::State && !key.is_empty())
+        {
             *key = [topic.as_bytes(), b"/", key].concat();
         }
     }

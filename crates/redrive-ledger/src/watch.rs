@@ -6,8 +6,9 @@
 //!    those offsets was written before, so it lies before those ends. It may not be readable yet: the markers of one
 //!    transaction reach the partitions one after another, that of the offsets perhaps first.
 //! 2. Once every partition is stable up to those ends, all of them are read at least that far.
-//! 3. Each record before the offsets of step 1 must have its fate, or a copy that waits for it. More may have been read
-//!    than that; it can add a fate, and never take one away.
+//! 3. Each record before the offsets of step 1 must have its fate, a copy that waits for it, or an entry in the state
+//!    topic. More may have been read than that. It can add a fate, and never take one away. It can delete an entry, whose
+//!    record is then judged at the next cut.
 //!
 //! The other way round there is no such moment: a fate can be read before its offset. That offset only has a time
 //! within which it must come, as a transaction has one within which it must end. A chain of records is judged once
@@ -200,6 +201,7 @@ impl Watch {
             rules,
             reasons,
             lives,
+            holds,
             ..
         } = &self.ledger;
         let progress = self.progress.entry(partition).or_default();
@@ -213,19 +215,23 @@ impl Watch {
             let known = Known {
                 rules,
                 reasons,
+                holds,
                 ends: &open.ends,
                 partition,
                 life,
             };
+            let quiet = life.stamp < self.cuts;
             match known.whereabouts(&open.commits) {
+                // The deletion of its entry can be read one cut before its fate.
+                Whereabouts::Lost(_) if !quiet && holds.was_released((partition, life.offset)) => {}
                 Whereabouts::Lost(step) => known.lost(step, &mut self.findings),
                 Whereabouts::Deleted(step) => known.deleted(step, &mut self.findings),
                 Whereabouts::Unread
                 | Whereabouts::Waiting
+                | Whereabouts::Held
                 | Whereabouts::Emitted
                 | Whereabouts::Dead => {}
             }
-            let quiet = life.stamp < self.cuts;
             if quiet {
                 known.shape(&mut self.findings);
             }

@@ -66,8 +66,8 @@ impl HttpHandler {
         Self::serve(path, answers, latency, Router::new().fallback(handle)).await
     }
 
-    /// Starts an echo handler that also logs [`Self::writes`]. `script` decides each call from the
-    /// record's value. [`Self::hold`] has no effect on this handler.
+    /// Starts an echo handler whose `script` decides each call from the record's value.
+    /// [`Self::hold`] has no effect on this handler.
     pub async fn scripted(script: impl FnMut(&[u8]) -> Behaviour + Send + 'static) -> Result<Self> {
         let echo = |_, value| text_response(StatusCode::OK, value);
         Self::serve("/rows", echo, |_, _| None, scripted::router(script)).await
@@ -111,7 +111,8 @@ impl HttpHandler {
         lock(&self.shared.log).clone()
     }
 
-    /// The calls of a [scripted](Self::scripted) handler, in the order of their effects.
+    /// The calls in the order of their effects. Unless the handler is [scripted](Self::scripted), only
+    /// single calls are logged, and one takes effect if it succeeds.
     pub fn writes(&self) -> Vec<Write> {
         lock(&self.shared.writes).clone()
     }
@@ -152,6 +153,7 @@ async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -
         return text_response(StatusCode::BAD_REQUEST, "a header is missing or malformed");
     };
     let attempt = start.attempt;
+    let event_id = start.event_id.clone();
     let _unanswered = Unanswered::one(&shared.unanswered);
     lock(&shared.log).push(start);
     // The channel closes only when the handler is dropped, so the error can be ignored.
@@ -166,7 +168,17 @@ async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -
     if let Some(latency) = (shared.latency)(attempt, &body) {
         tokio::time::sleep(latency).await;
     }
-    (shared.answers)(attempt, body)
+    let response = (shared.answers)(attempt, body);
+    let idempotency_key = headers
+        .get("idempotency-key")
+        .and_then(|key| key.to_str().ok());
+    lock(&shared.writes).push(Write {
+        idempotency_key: idempotency_key.unwrap_or(&event_id).to_owned(),
+        event_id,
+        attempt,
+        took_effect: response.0.is_success(),
+    });
+    response
 }
 
 /// Responds at once. Of a batch of exactly 100 records, two are throttled and one is refused.

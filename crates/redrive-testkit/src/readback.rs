@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
 use redrive_core::config::options;
-use redrive_core::config::policy::Source;
+use redrive_core::config::policy::{OrderKey, OrderMode, Policy, Source};
 use redrive_topology::model::Pipeline;
 
 use crate::ends::OffsetFetcher;
@@ -68,11 +68,26 @@ pub fn rules(pipeline: &Pipeline) -> Rules {
             options::DefaultId::Content { scope, .. } => DefaultId::Content(scope.clone()),
         },
         output: OutputValue::AsSource,
-        order: Order::FirstTries,
+        order: order(policy),
         guard: Guard::None,
         cut: Cut::Drained,
         offsets: Offsets::Stay,
         longest_open: millis(&(policy.flow.transaction_timeout + NOTICED_WITHIN)),
+    }
+}
+
+/// The ledger knows only record keys, and takes their order from the source.
+fn order(policy: &Policy) -> Order {
+    let follows_source = match policy.order.mode {
+        // A delayed record joins its key when it is due.
+        OrderMode::Key => policy.due.is_none(),
+        OrderMode::Strict => true,
+        OrderMode::None | OrderMode::Latest(_) | OrderMode::Contiguous(_) => false,
+    };
+    if follows_source && !matches!(policy.order.key, OrderKey::Value(_)) {
+        Order::All
+    } else {
+        Order::FirstTries
     }
 }
 
@@ -141,7 +156,7 @@ pub fn history(
     settled(&fetcher)?;
     let mut reader = TopicReader::new(client(bootstrap), Isolation::Committed)?;
     let mut records = Vec::new();
-    for (role, topic) in topics.iter().filter(|(role, _)| *role != Role::State) {
+    for (role, topic) in topics {
         records.extend(
             reader
                 .catch_up(topic)?

@@ -49,10 +49,10 @@ impl LedgerWatch {
         rules: Rules,
     ) -> Result<Self> {
         let told = Arc::new(AtomicBool::new(false));
-        let read = topics.iter().filter(|(role, _)| *role != Role::State);
         let mut watcher = Watcher {
             fetcher: OffsetFetcher::new(bootstrap, group, topics)?,
-            readers: read
+            readers: topics
+                .iter()
                 .map(|(role, topic)| Reader::new(bootstrap, *role, topic))
                 .collect::<Result<_>>()?,
             watch: Watch::new(rules),

@@ -135,8 +135,8 @@ fn every_row_ends_at_its_newest_version_in_batches() {
 }
 
 #[test]
-fn every_row_ends_at_its_newest_version_under_park() {
-    assert_newest_rows(Mode::Lossy(Lossy::Park));
+fn every_row_ends_at_its_newest_version_by_default() {
+    assert_newest_rows(Mode::Lossy(Lossy::Key));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn every_row_ends_at_its_newest_version_with_tenants() {
     for lossy in [
         Lossy::Latest,
         Lossy::LatestInBatches,
-        Lossy::Park,
+        Lossy::Key,
         Lossy::Contiguous,
     ] {
         assert_newest_rows(Mode::Tenants(lossy));

@@ -1,6 +1,6 @@
 //! Stale drops and the handler's data, for the records of one key.
 
-use redrive_ledger::{Guard, Kind, Model, Role, Write, audit};
+use redrive_ledger::{Guard, Kind, Model, Order, Role, Write, audit};
 
 use super::found;
 use super::run::{Run, header, rules};
@@ -143,6 +143,23 @@ fn a_repeat_of_only_the_older_version_leaves_an_old_row_if_the_handler_overwrite
 fn an_output_without_an_effect_leaves_an_old_row_in_both_models() {
     let run = called(&[Emitted], &[(1, 1, FAILS)]);
     assert_eq!(models_with_an_old_row(&run), Model::ALL);
+}
+
+#[test]
+fn a_key_that_is_old_in_both_models_counts_once_and_a_record_without_a_key_never() {
+    for (key, rows) in [(Some("k"), 1), (Some(""), 0), (None, 0)] {
+        let calls = [(1, 1, FAILS), (2, 1, EFFECT), (1, 2, EFFECT)];
+        let mut run = called(&[RetryEmitted, Emitted], &calls);
+        run.rules.guard = Guard::None;
+        run.rules.order = Order::All;
+        run.record(Role::Output, "1").offset = 5;
+        for record in &mut run.history.records {
+            record.key = key.map(Vec::from);
+        }
+        let report = audit(&run.rules, &run.history);
+        assert_eq!((report.rows, report.old_rows), (rows, rows), "{report}");
+        assert_eq!(report.count(Kind::OutOfOrder), rows, "{report}");
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@
 mod content_ids;
 mod data;
 mod deferred;
+mod held;
 mod lanes;
 mod run;
 mod sources;

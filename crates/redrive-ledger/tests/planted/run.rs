@@ -138,6 +138,19 @@ impl Run {
         self.write(Role::State, origin.0, 0, origin, at, &own);
     }
 
+    /// The entry of a held record at offset 0 of the state topic, and its tombstone if it is `released`.
+    pub(super) fn hold(&mut self, origin: (i32, i64), at: i64, released: Option<i64>) {
+        self.write(Role::State, origin.0, 0, origin, at, &[]);
+        let entry = self.history.records.last().unwrap().clone();
+        self.history.records.extend(released.map(|timestamp| Seen {
+            offset: 1,
+            timestamp,
+            value: None,
+            headers: vec![],
+            ..entry
+        }));
+    }
+
     pub(super) fn dead(
         &mut self,
         partition: i32,

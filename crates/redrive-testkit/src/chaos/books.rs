@@ -62,16 +62,13 @@ impl AuditResult {
         } else {
             load::ends(sent)
         };
-        if stage.pipeline.policy.tenants.is_some() || matches!(stage.mode, Mode::Tenants(_)) {
-            // A deferred record's entry may be all that tells of its first attempt.
-            let state = stage.pipeline.state.name.as_str();
-            let entries = found::records(&stage.bootstrap, state, Isolation::Committed)?;
-            if let Mode::Tenants(_) = stage.mode {
-                let mut keys = entries.iter().filter_map(|entry| entry.key.as_deref());
-                ensure!(keys.any(is_deferral_key), "no record was deferred");
-            }
-            let seen = |entry| readback::seen(entry, Role::State);
-            history.records.extend(entries.into_iter().map(seen));
+        if let Mode::Tenants(_) = stage.mode {
+            let entries = history
+                .records
+                .iter()
+                .filter(|seen| seen.role == Role::State);
+            let mut keys = entries.filter_map(|entry| entry.key.as_deref());
+            ensure!(keys.any(is_deferral_key), "no record was deferred");
         }
         let report = audit(&rules, &history);
         let [lost, doubled, early] =

@@ -9,8 +9,8 @@ use crate::load::Plan;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     InOrder,
-    Unguarded,
-    Park,
+    Unordered,
+    Key,
     Latest,
     Contiguous,
     /// With a handler that fails and loses responses at random. The audit includes the
@@ -28,7 +28,7 @@ pub enum Mode {
 pub enum Lossy {
     Latest,
     LatestInBatches,
-    Park,
+    Key,
     Contiguous,
 }
 
@@ -36,7 +36,7 @@ impl Lossy {
     pub(super) fn guard(self) -> Guard {
         match self {
             Self::Latest | Self::LatestInBatches => Guard::Latest("rev".to_owned()),
-            Self::Park => Guard::None,
+            Self::Key => Guard::None,
             Self::Contiguous => Guard::Contiguous("rev".to_owned()),
         }
     }
@@ -44,7 +44,7 @@ impl Lossy {
 
 impl Mode {
     pub const OUT_OF_ORDER: [Self; 4] =
-        [Self::Unguarded, Self::Park, Self::Latest, Self::Contiguous];
+        [Self::Unordered, Self::Key, Self::Latest, Self::Contiguous];
 
     pub(super) fn drawn(self) -> Option<Drawn> {
         let Self::Drawn(seed) = self else {
@@ -61,8 +61,8 @@ impl Mode {
         match self {
             Self::Lossy(lossy) | Self::Tenants(lossy) => Some(lossy),
             Self::InOrder
-            | Self::Unguarded
-            | Self::Park
+            | Self::Unordered
+            | Self::Key
             | Self::Latest
             | Self::Contiguous
             | Self::Drawn(_) => None,
@@ -113,12 +113,12 @@ workers.commit-order = '{commit_order}'
             || self.drawn().is_some_and(|drawn| drawn.drops_records())
     }
 
-    /// The keys of the table `order`.
+    /// The setting `order`, which is empty for the default.
     const fn order(self) -> &'static str {
         match self {
-            Self::InOrder | Self::Unguarded => "order = \"none\"",
+            Self::InOrder | Self::Key | Self::Lossy(Lossy::Key) | Self::Drawn(_) => "",
+            Self::Unordered => "order = \"none\"",
             Self::Tenants(lossy) => Self::Lossy(lossy).order(),
-            Self::Park | Self::Lossy(Lossy::Park) | Self::Drawn(_) => "",
             Self::Latest | Self::Lossy(Lossy::Latest | Lossy::LatestInBatches) => {
                 "order.guard = \"latest\"\norder.version = { header = \"rev\" }"
             }
@@ -133,8 +133,8 @@ workers.commit-order = '{commit_order}'
     pub(super) const fn needs_own_key(self, plan: Plan) -> bool {
         match self {
             Self::InOrder
-            | Self::Unguarded
-            | Self::Park
+            | Self::Unordered
+            | Self::Key
             | Self::Lossy(_)
             | Self::Tenants(_)
             | Self::Drawn(_) => false,
