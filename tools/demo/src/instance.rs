@@ -34,13 +34,7 @@ impl Instance {
 
     /// Starts a process with the same instance id, port and log.
     pub(crate) fn start_again(&mut self, stage: &DemoPipeline) -> Result<()> {
-        let mut command = stage.redrive(&[
-            "run",
-            "-f",
-            DemoPipeline::FILE,
-            "--instance",
-            &self.instance.to_string(),
-        ])?;
+        let mut command = stage.redrive(&["run", "--instance", &self.instance.to_string()])?;
         command.env(DemoPipeline::LISTEN, self.listen.to_string());
         self.process = Some(Process::spawn_detached(&mut command, &self.log)?);
         Ok(())

@@ -17,6 +17,12 @@ use crate::stage::DemoPipeline;
 /// How long the producer's queue may take to drain.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Each run of [`ORDERS`] has this many customers of its own. It is a prime, so that a customer gets
+/// orders with different plans.
+const CUSTOMERS: u32 = 997;
+/// A customer's orders wait behind each other's retries, so a longer run must not give it more.
+const ORDERS: u32 = 20_000;
+
 /// All records of one demo.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
@@ -43,6 +49,11 @@ impl Load {
         }
     }
 
+    /// Whether every customer has a second order, which can overtake a retry.
+    pub(crate) const fn repeats_keys(self) -> bool {
+        self.records >= 2 * CUSTOMERS
+    }
+
     fn count(self, wanted: impl Fn(Plan) -> bool) -> usize {
         (0..self.records)
             .filter(|order| wanted(self.plan(*order)))
@@ -52,7 +63,8 @@ impl Load {
     pub(crate) fn send(self, bootstrap: &str, stage: &DemoPipeline) -> Result<()> {
         let sender = Sender::new(found::client(bootstrap).set("linger.ms", "5"))?;
         for order in 0..self.records {
-            let key = format!("customer-{}", order % 997);
+            let customer = order / ORDERS * CUSTOMERS + order % CUSTOMERS;
+            let key = format!("customer-{customer}");
             let plan = self.plan(order).word();
             let value = format!(
                 r#"{{"order":{order},"customer":"{key}","total":"{}.90","plan":"{plan}"}}"#,

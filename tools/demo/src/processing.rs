@@ -20,11 +20,11 @@ use crate::stage::DemoPipeline;
 use crate::watching::LedgerWatch;
 
 /// The timeout, from the start of the processes. Two idle cores need a third of it.
-const BOUND: Duration = Duration::from_secs(150);
+pub(crate) const BOUND: Duration = Duration::from_secs(150);
 /// The time allowed after SIGTERM: draining, leaving the group, and a margin.
-const STOPS_WITHIN: Duration = Duration::from_secs(55);
+pub(crate) const STOPS_WITHIN: Duration = Duration::from_secs(55);
 /// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of the processing phase.
 pub(crate) struct Processing<'a> {

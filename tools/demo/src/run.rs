@@ -11,12 +11,12 @@ use crate::broker::Broker;
 use crate::handler;
 use crate::http::HttpHandler;
 use crate::instance::Instance;
-use crate::ledger::{Role, audit};
+use crate::ledger::{Report, Role, audit};
 use crate::load::Load;
 use crate::processing::Processing;
 use crate::progress::{Progress, grouped};
-use crate::readback;
 use crate::stage::DemoPipeline;
+use crate::unordered::{self, Unordered};
 use crate::watching::LedgerWatch;
 
 /// The result of the demo.
@@ -86,6 +86,14 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
         ));
         processes.push(process);
     }
+    let comparison = (!options.calm)
+        .then(|| {
+            progress.tell(
+                "for comparison, a third process reads the same records with `order = \"none\"`",
+            );
+            Unordered::start(&broker.bootstrap, folder, &runtime)
+        })
+        .transpose()?;
     let mut processing = Processing::new(load, &stage, &handler, processes, watching.as_ref());
     let played = processing.run(&broker.bootstrap, &mut progress, interrupted);
     interrupted.check()?;
@@ -93,12 +101,7 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     progress.tell("both processes are stopped; reading everything back");
     progress.finish();
 
-    let history = readback::history(
-        &broker.bootstrap,
-        &stage.group,
-        &stage.topics,
-        Some(handler.starts()),
-    )?;
+    let history = stage.history(&broker.bootstrap, &handler)?;
     let mut report = audit(&stage.rules, &history);
     if let Some(watching) = watching {
         report.join(&stage.rules, &watching.finish(history.starts.as_deref())?);
@@ -114,6 +117,11 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     for fault in &faults {
         println!("  ! {fault}");
     }
+    if let Some(comparison) = comparison {
+        let other = comparison.finish(&broker.bootstrap, load, interrupted);
+        let other = other.context("the run with `order = \"none\"`")?;
+        faults.extend(compare(&report, &other, load));
+    }
     if let Ok(Some(took)) = played
         && options.calm
     {
@@ -128,6 +136,20 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     } else {
         Verdict::Bad
     })
+}
+
+/// Prints the old values of both runs. Prints and returns the faults of the one without order.
+fn compare(ordered: &Report, other: &Report, load: Load) -> Vec<String> {
+    println!("Keys that ended at an old value in the handler's data:\n");
+    for (order, report) in [("default order", ordered), ("order = \"none\"", other)] {
+        println!("  {order:<17}{:>8}  of {}", report.old_rows, report.rows);
+    }
+    let faults = unordered::faults(other, load);
+    for fault in &faults {
+        println!("  ! with `order = \"none\"`: {fault}");
+    }
+    println!();
+    faults
 }
 
 fn say_where_to_look(options: &Options, broker: &Broker, stage: &DemoPipeline) -> Result<()> {
