@@ -34,6 +34,7 @@ fn the_benchmark_compares_redrive_with_bare_loops_that_write_the_same_records() 
         "avro",
         "guard-keys",
         "offset-guard",
+        "order",
         "strict",
         "expedite",
         "transactions",

@@ -10,8 +10,13 @@ use crate::load::{self, VERSION};
 use crate::peer;
 use crate::stage::{Bench, TIMEOUT, Topic};
 
-/// Headers that only some guards and handlers cause.
-const OPTIONAL_HEADERS: [&str; 3] = [VERSION, "redrive-version", "content-type"];
+/// Headers that only some orders and handlers cause.
+const OPTIONAL_HEADERS: [&str; 4] = [
+    VERSION,
+    "redrive-version",
+    "redrive-order-place",
+    "content-type",
+];
 
 /// Checks the output of `records` records. Returns their timestamps, indexed by record number.
 pub(crate) fn results(stage: &Bench, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {

@@ -1,6 +1,6 @@
 //! Measures `redrive dlq` queries on many dead letters.
 
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
@@ -110,9 +110,19 @@ pub(crate) fn none_open(stage: &Bench) -> Result<Table> {
     Ok(table)
 }
 
-/// Runs one redrive command. Samples its memory while it runs, because Linux reports none
-/// after the exit.
+/// Runs one redrive command, which must succeed.
 pub(crate) fn timed(stage: &Bench, output: &Topic<'_>, words: &[&str]) -> Result<(Run, String)> {
+    let (run, printed, status) = timed_until_exit(stage, output, words)?;
+    ensure!(status.success(), "redrive {words:?} failed ({status})");
+    Ok((run, printed))
+}
+
+/// Samples the command's memory while it runs, because Linux reports none after the exit.
+pub(crate) fn timed_until_exit(
+    stage: &Bench,
+    output: &Topic<'_>,
+    words: &[&str],
+) -> Result<(Run, String, ExitStatus)> {
     let printed = stage.folder.join("printed");
     let mut command: Command = stage.command(
         &[words, &["--output", "json"]].concat(),
@@ -132,9 +142,9 @@ pub(crate) fn timed(stage: &Bench, output: &Topic<'_>, words: &[&str]) -> Result
             None => thread::sleep(Duration::from_millis(5)),
         }
     };
-    ensure!(status.success(), "redrive {words:?} failed ({status})");
     Ok((
         Run::from([(Seconds, begun.elapsed().as_secs_f64()), (PeakRssMb, peak)]),
         std::fs::read_to_string(printed)?,
+        status,
     ))
 }

@@ -41,8 +41,8 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
                 .collect()
         };
         let source = plan.source(stage, PARTITIONS, "none")?;
-        let [with, without] = ["guard", "no guard"].map(|name| format!("{name} ({case})"));
-        for (name, guard) in stage.turns([(&with, Guard::Latest), (&without, Guard::Without)]) {
+        let [with, without] = ["guard", "no order"].map(|name| format!("{name} ({case})"));
+        for (name, guard) in stage.turns([(&with, Guard::Latest), (&without, Guard::Unordered)]) {
             let shape = Shape {
                 guard,
                 url: url.cloned(),

@@ -13,7 +13,7 @@ use crate::report::Wanted::{AtLeast, AtMost};
 use crate::report::{Figure, Run, Table, Wanted};
 use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 use crate::tail;
-use crate::throughput::{DEFAULTS, LOOP_GOAL, UNCOMPRESSED};
+use crate::throughput::{DEFAULTS, LOOP_GOAL, UNCOMPRESSED, UNORDERED};
 use crate::timed_endpoint::{CONCURRENCY, TimedEndpoint};
 use crate::value::Values;
 use crate::work::Program::{Loop, Peer, Redrive};
@@ -41,7 +41,7 @@ pub(crate) fn none_fails(stage: &Bench) -> Result<Table> {
         (SPRING, Peer(Spring), &shape),
     ];
     Work::load(stage, stage.records, Guard::Without)?.compare(&mut table, &rows)?;
-    add_uncompressed_ratios(&mut table);
+    add_uncompressed_ratios(&mut table, UNCOMPRESSED);
     Ok(table)
 }
 
@@ -54,18 +54,18 @@ pub(crate) fn tenth_fails(stage: &Bench) -> Result<Table> {
     ));
     let shape = Shape {
         failing: Some(load::TENTH),
-        ..Shape::uncompressed()
+        ..Shape::uncompressed().unordered()
     };
     let all = Work::load(stage, stage.records, Guard::Without)?;
     let few = Work::load(stage, for_spring, Guard::Without)?;
     let rows = [
-        (&all, (UNCOMPRESSED, Redrive, &shape)),
+        (&all, (UNORDERED, Redrive, &shape)),
         (&all, (TWO, Loop(2), &shape)),
         (&all, (STREAMS, Peer(Streams), &shape)),
         (&few, (SPRING, Peer(Spring), &shape)),
     ];
     work::compare(stage, &mut table, &rows)?;
-    add_uncompressed_ratios(&mut table);
+    add_uncompressed_ratios(&mut table, UNORDERED);
     Ok(table)
 }
 
@@ -182,8 +182,8 @@ fn run_tail(stage: &Bench, row: &str, plan: &Plan, source: &Topic<'_>) -> Result
     Ok(run)
 }
 
-fn add_uncompressed_ratios(table: &mut Table) {
-    table.ratio(UNCOMPRESSED, STREAMS, &[]);
-    table.ratio(UNCOMPRESSED, SPRING, &[]);
-    table.ratio(UNCOMPRESSED, TWO, &[LOOP_GOAL]);
+fn add_uncompressed_ratios(table: &mut Table, row: &str) {
+    table.ratio(row, STREAMS, &[]);
+    table.ratio(row, SPRING, &[]);
+    table.ratio(row, TWO, &[LOOP_GOAL]);
 }

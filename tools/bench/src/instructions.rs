@@ -51,6 +51,7 @@ pub(crate) fn per_record(stage: &Bench) -> Result<Table> {
     for (name, case) in [
         ("engine, none fails", Case::NoneFails),
         ("engine, a tenth fail once", Case::TenthFails),
+        ("engine, no order", Case::Unordered),
         ("engine, offset guard", Case::OffsetGuard),
     ] {
         add(name, &|| of_engine(stage, records, case))?;

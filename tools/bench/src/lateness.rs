@@ -39,10 +39,11 @@ pub(crate) fn of_waiting(stage: &Bench) -> Result<Table> {
 fn run(stage: &Bench, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run> {
     let source = stage.topic(PARTITIONS)?;
     let output = stage.topic(PARTITIONS)?;
+    // The retries are written to the tier directly, without the state that an order keeps for them.
     let shape = Shape {
         url: Some(endpoint.url.clone()),
         tiers: vec!["1h".to_owned()],
-        ..Shape::default()
+        ..Shape::default().unordered()
     };
     stage.declare(&source, &output, &shape)?;
     let bulk = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "50"))?;

@@ -76,7 +76,7 @@ pub(crate) fn beginning_with(prefix: &str, records: u32) -> u32 {
         .fold(records, |records, _| records.div_ceil(10))
 }
 
-/// Whether the records have a version that a guard checks.
+/// A pipeline's order, and whether the records have a version that a guard checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Guard {
     Latest,
@@ -84,7 +84,10 @@ pub(crate) enum Guard {
     InAvro,
     /// The source offset is the version, so the records have no header.
     Offset,
+    /// The default order.
     Without,
+    /// `order = "none"`.
+    Unordered,
 }
 
 /// Produces records in a transaction that stays open. They become visible at [`Sender::commit`].

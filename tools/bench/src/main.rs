@@ -27,6 +27,7 @@ mod load;
 mod memory;
 mod nginx;
 mod offset_guard;
+mod order;
 mod peer;
 mod planned;
 mod process;
@@ -144,7 +145,9 @@ enum Part {
     BatchLatency,
     /// The same: throughput with FastAPI and SQLite.
     BatchSqlite,
-    /// W2 with and without `while-retrying = "park"`.
+    /// The default order beside `order = "none"`: over HTTP with and without failures, and commands on overtaken cases.
+    Order,
+    /// W2 with `while-retrying = "park"`, as the default order has, beside `order = "none"`.
     Park,
     /// W1 with a `workers.batch` of 100, 1,000 and 10,000 records.
     Transactions,
@@ -374,6 +377,11 @@ fn measure(
         Part::Batches => tell(batches::throughput(stage)?),
         Part::BatchLatency => tell(batches::at_rest(stage)?),
         Part::BatchSqlite => tell(batches::with_sqlite(stage)?),
+        Part::Order => {
+            tell(order::none_fails(stage)?);
+            tell(order::tenth_fails(stage)?);
+            tell(order::overtaken_cases(stage)?);
+        }
         Part::Park => tell(throughput::parked(stage)?),
         Part::Transactions => tell(throughput::by_transaction_size(stage)?),
         Part::Tail => {

@@ -26,7 +26,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
         ),
     ] {
         let [guarded, unguarded, parked] =
-            ["offset", "no guard", "offset and park"].map(|name| format!("{name} ({case})"));
+            ["offset", "no order", "offset and park"].map(|name| format!("{name} ({case})"));
         let shape = |guard, park| Shape {
             guard,
             park,
@@ -36,7 +36,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
         // The baseline runs between the two rows that are compared with it.
         let rows = [
             (guarded.as_str(), Redrive, &shape(Guard::Offset, false)),
-            (unguarded.as_str(), Redrive, &shape(Guard::Without, false)),
+            (unguarded.as_str(), Redrive, &shape(Guard::Unordered, false)),
             (parked.as_str(), Redrive, &shape(Guard::Offset, true)),
         ];
         work.compare(&mut table, &rows)?;

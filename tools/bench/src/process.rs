@@ -158,9 +158,15 @@ impl Measured {
     /// first commit, which excludes the group join and topic discovery. CPU time counts from the
     /// start of the process.
     pub(crate) fn work(&mut self, records: u32) -> Result<Run> {
-        let (first, _) = self.watch(|sample| 1.0 - sample.fates())?;
+        let first = self.before_first_fate()?;
         let last = self.until(EMITTED, records)?;
-        self.between(&Sample { cpu: 0.0, ..first }, &last)
+        self.between(&first, &last)
+    }
+
+    /// The sample at which [`Self::work`] starts.
+    pub(crate) fn before_first_fate(&mut self) -> Result<Sample> {
+        let (first, _) = self.watch(|sample| 1.0 - sample.fates())?;
+        Ok(Sample { cpu: 0.0, ..first })
     }
 
     /// Like [`Self::work`], until `records` are emitted or deferred. A record can be both.

@@ -161,6 +161,8 @@ fn set_up(stage: &Bench, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
         tiers,
         workers: point.workers,
         compression: point.compression,
+        // The measured records have the keys of the waiting ones, and would wait behind them.
+        guard: point.waiting.map_or(Guard::Without, |_| Guard::Unordered),
         ..Shape::default()
     };
     if let Some(keys) = point.waiting {

@@ -160,6 +160,14 @@ impl Shape {
         }
     }
 
+    /// The same with `order = "none"`.
+    pub(crate) fn unordered(self) -> Self {
+        Self {
+            guard: Guard::Unordered,
+            ..self
+        }
+    }
+
     /// The key and value that follow `handler.`.
     fn handler_setting(&self) -> String {
         match (&self.url, self.failing) {
@@ -191,6 +199,8 @@ impl Shape {
             }
             Guard::Offset => "order.guard = \"latest\"\norder.version = \"offset\"".to_owned(),
             Guard::Without => String::new(),
+            // A baseline of 0.5.0 knows only the table form.
+            Guard::Unordered => "order.guard = \"none\"".to_owned(),
         }
     }
 }

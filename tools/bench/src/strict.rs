@@ -31,7 +31,7 @@ const ROUND: u32 = 1_500;
 
 pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     const WITH: &str = "strict";
-    const WITHOUT: &str = "no guard";
+    const WITHOUT: &str = "no order";
     let mut table = Table::new(format!("Strict: W1, {}", stage.describe(stage.records)));
     let strict = Shape {
         keys: STRICT.to_owned(),
@@ -39,7 +39,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     };
     let rows = [
         (WITH, Redrive, &strict),
-        (WITHOUT, Redrive, &Shape::default()),
+        (WITHOUT, Redrive, &Shape::default().unordered()),
     ];
     Work::load(stage, stage.records, Guard::Without)?.compare(&mut table, &rows)?;
     table.ratio(WITH, WITHOUT, &[(RecordsPerSecond, AtLeast(0.9))]);

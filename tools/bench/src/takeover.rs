@@ -17,7 +17,7 @@ const RECORDS: u32 = 2_000;
 pub(crate) fn after_kill(stage: &Bench, title: &str) -> Result<Table> {
     let mut table = Table::new(format!("{title}: from the start until all tasks run"));
     let rows = [
-        ("without a guard", Guard::Without),
+        ("default order", Guard::Without),
         ("with a guard", Guard::Latest),
     ];
     for (row, guard) in stage.turns(rows) {

@@ -17,6 +17,9 @@ pub(crate) const REDRIVE: &str = "redrive";
 pub(crate) const DEFAULTS: &str = "redrive defaults";
 pub(crate) const UNCOMPRESSED: &str = "redrive uncompressed";
 
+/// Where records fail, this row does the work of the bare loops and the peers, which keep no order.
+pub(crate) const UNORDERED: &str = "redrive uncompressed, no order";
+
 /// The goal for redrive without compression against loop (b).
 pub(crate) const LOOP_GOAL: (Figure, Wanted) = (RecordsPerSecond, AtLeast(0.95));
 
@@ -65,39 +68,42 @@ pub(crate) fn retried(stage: &Bench, title: &str, failing: &'static str) -> Resu
         "{title}, {}; ms from due to result",
         stage.describe(stage.records)
     ));
-    let [shape, defaults] = [Shape::uncompressed(), Shape::default()].map(|shape| Shape {
-        failing: Some(failing),
-        ..shape
-    });
+    let [shape, defaults] =
+        [Shape::uncompressed().unordered(), Shape::default()].map(|shape| Shape {
+            failing: Some(failing),
+            ..shape
+        });
     let rows = [
-        (UNCOMPRESSED, Redrive, &shape),
+        (UNORDERED, Redrive, &shape),
         (TWO, Loop(2), &shape),
         (ONE, Loop(1), &shape),
         (DEFAULTS, Redrive, &defaults),
     ];
     Work::load(stage, stage.records, Guard::Without)?.compare(&mut table, &rows)?;
-    table.ratio(UNCOMPRESSED, ONE, &[]);
+    table.ratio(UNORDERED, ONE, &[]);
     let goal = match failing {
         load::ALL => (RecordsPerSecond, AtLeast(0.9)),
         _ => LOOP_GOAL,
     };
-    table.ratio(UNCOMPRESSED, TWO, &[goal]);
-    table.ratio(DEFAULTS, UNCOMPRESSED, &[]);
+    table.ratio(UNORDERED, TWO, &[goal]);
+    table.ratio(DEFAULTS, UNORDERED, &[]);
     Ok(table)
 }
 
 pub(crate) fn parked(stage: &Bench) -> Result<Table> {
     const WITH: &str = "with park";
-    const WITHOUT: &str = "without park";
+    const WITHOUT: &str = "no order";
     let mut table = Table::new(format!(
         "Park: W2, {}; ms from due to result",
         stage.describe(stage.records)
     ));
-    let [with, without] = [true, false].map(|park| Shape {
-        park,
-        failing: Some(load::TENTH),
-        ..Shape::default()
-    });
+    let [with, without] =
+        [(true, Guard::Without), (false, Guard::Unordered)].map(|(park, guard)| Shape {
+            park,
+            guard,
+            failing: Some(load::TENTH),
+            ..Shape::default()
+        });
     let rows = [(WITH, Redrive, &with), (WITHOUT, Redrive, &without)];
     Work::load(stage, stage.records, Guard::Without)?.compare(&mut table, &rows)?;
     table.ratio(WITH, WITHOUT, &[(RecordsPerSecond, AtLeast(0.6))]);
@@ -163,7 +169,7 @@ pub(crate) fn over_http(stage: &Bench) -> Result<Table> {
 }
 
 pub(crate) fn guarded(stage: &Bench) -> Result<Table> {
-    const WITHOUT: &str = "without a guard";
+    const WITHOUT: &str = "no order";
     let mut table = Table::new(format!(
         "Guard: `latest`, uncompressed, {}",
         stage.describe(stage.records)
@@ -175,7 +181,7 @@ pub(crate) fn guarded(stage: &Bench) -> Result<Table> {
     let rows = [
         (REDRIVE, Redrive, &shape),
         (ONE, Loop(1), &shape),
-        (WITHOUT, Redrive, &Shape::uncompressed()),
+        (WITHOUT, Redrive, &Shape::uncompressed().unordered()),
     ];
     Work::load(stage, stage.records, Guard::Latest)?.compare(&mut table, &rows)?;
     table.ratio(REDRIVE, ONE, &[(RecordsPerSecond, AtLeast(0.85))]);
@@ -195,7 +201,7 @@ pub(crate) fn of_avro(stage: &Bench) -> Result<Table> {
     let rows = [
         ("from Avro", Redrive, &with(Guard::InAvro)),
         ("from key and header", Redrive, &with(Guard::Latest)),
-        ("without a guard", Redrive, &with(Guard::Without)),
+        ("no order", Redrive, &with(Guard::Unordered)),
     ];
     Work::load(stage, stage.records, Guard::InAvro)?.compare(&mut table, &rows)?;
     let [(avro, ..), others @ ..] = rows;

@@ -59,6 +59,7 @@ pub(super) struct Job {
 pub(super) enum Case {
     NoneFails,
     TenthFails,
+    Unordered,
     OffsetGuard,
 }
 
@@ -67,6 +68,7 @@ pub(crate) fn run(job: &str) -> Result<()> {
     let job: Job = serde_json::from_str(job)?;
     let guard = match job.case {
         Case::OffsetGuard => "order = { guard = 'latest', version = 'offset' }",
+        Case::Unordered => "order = 'none'",
         Case::NoneFails | Case::TenthFails => "",
     };
     let mut topology = Topology::compile(&format!("{TOPOLOGY}{guard}"), "bench.toml", &Process)

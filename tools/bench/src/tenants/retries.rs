@@ -1,7 +1,7 @@
 //! How late retries are called beside those of a stopped tenant, and the memory that those take.
 //!
 //! The retries are written to the tier directly, because a circuit breaker would defer the source
-//! records before they could fail.
+//! records before they could fail. They lack the state that an order keeps, so the pipeline has none.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub(crate) fn memory(stage: &Bench) -> Result<Table> {
     let handler = Handler::start(stage, vec![DOWN])?;
     let shape = Shape {
         memory_budget_mib: Some(BUDGET_MIB),
-        ..shape(Some(&handler.url), "")
+        ..shape(Some(&handler.url), "").unordered()
     };
     stage.declare(&source, &output, &shape)?;
     let count = with_healthy(stage.records);
@@ -75,7 +75,7 @@ fn run(stage: &Bench, stopped: u32, is_paused: bool) -> Result<Run> {
     let source = stage.topic(PARTITIONS)?;
     let output = stage.topic(PARTITIONS)?;
     let handler = Handler::start(stage, vec![DOWN])?;
-    stage.declare(&source, &output, &shape(Some(&handler.url), ""))?;
+    stage.declare(&source, &output, &shape(Some(&handler.url), "").unordered())?;
     let mut process = stage.redrive(&output)?;
     process.until(TASKS, PARTITIONS)?;
     if is_paused {
