@@ -377,11 +377,7 @@ fn measure(
         Part::Batches => tell(batches::throughput(stage)?),
         Part::BatchLatency => tell(batches::at_rest(stage)?),
         Part::BatchSqlite => tell(batches::with_sqlite(stage)?),
-        Part::Order => {
-            tell(order::none_fails(stage)?);
-            tell(order::tenth_fails(stage)?);
-            tell(order::overtaken_cases(stage)?);
-        }
+        Part::Order => order::beside_none(stage, tell)?,
         Part::Park => tell(throughput::parked(stage)?),
         Part::Transactions => tell(throughput::by_transaction_size(stage)?),
         Part::Tail => {

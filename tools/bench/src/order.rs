@@ -25,7 +25,14 @@ const ORDERS: [(&str, Guard); 2] = [("default", Guard::Without), ("none", Guard:
 /// The number of keys where records fail.
 const KEYS: u32 = 10_000;
 
-pub(crate) fn none_fails(stage: &Bench) -> Result<Table> {
+pub(crate) fn beside_none(stage: &Bench, mut tell: impl FnMut(Table)) -> Result<()> {
+    tell(none_fails(stage)?);
+    tell(tenth_fails(stage)?);
+    tell(overtaken_cases(stage)?);
+    Ok(())
+}
+
+fn none_fails(stage: &Bench) -> Result<Table> {
     let records = stage.records / 5;
     let mut table = Table::new(format!(
         "Order: HTTP echo, none fails, {records} records with distinct keys"
@@ -37,7 +44,7 @@ pub(crate) fn none_fails(stage: &Bench) -> Result<Table> {
     Ok(table)
 }
 
-pub(crate) fn tenth_fails(stage: &Bench) -> Result<Table> {
+fn tenth_fails(stage: &Bench) -> Result<Table> {
     let records = stage.records / 5;
     let keys = KEYS.min(records / 2);
     let mut table = Table::new(format!(
@@ -51,7 +58,7 @@ pub(crate) fn tenth_fails(stage: &Bench) -> Result<Table> {
 }
 
 /// The first record of every key is rejected, and half of the keys have a second one.
-pub(crate) fn overtaken_cases(stage: &Bench) -> Result<Table> {
+fn overtaken_cases(stage: &Bench) -> Result<Table> {
     const LIST: &str = "dlq ls";
     const DRY_RUN: &str = "dlq replay --all";
     let cases = stage.records / 100;
