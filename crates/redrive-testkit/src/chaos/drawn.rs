@@ -67,6 +67,11 @@ impl Drawn {
         self.policy().order.keeps_state()
     }
 
+    /// Whether later records of a key continue after its dead letter, and overtake it.
+    fn has_default_order(&self) -> bool {
+        self.policy().order.mode == policy::OrderMode::Key
+    }
+
     /// Whether records can be dropped as stale.
     pub(super) fn drops_records(&self) -> bool {
         matches!(self.policy().order.mode, policy::OrderMode::Latest(_))
@@ -75,7 +80,7 @@ impl Drawn {
     /// Whether a key can have more records behind it than it may hold.
     fn holds_few(&self) -> bool {
         let order = &self.policy().order;
-        order.holds() && order.held.per_key < VERSIONS_PER_KEY
+        order.holds() && !order.is_strict() && order.held.per_key < VERSIONS_PER_KEY
     }
 
     pub(super) fn workload(&self) -> Workload {

@@ -216,6 +216,11 @@ impl Round<'_> {
             flow.surprises.push(format!("{error:#}"));
         }
         flow.check_reports(self, "end", None);
+        if let Some(rest) = &mut flow.rest {
+            let found = rest.check_replays(flow.sender.sent());
+            flow.surprises
+                .extend(found.unwrap_or_else(|error| vec![format!("{error:#}")]));
+        }
         let RunningRound {
             sender,
             fleet,

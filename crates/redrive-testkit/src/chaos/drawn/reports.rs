@@ -1,4 +1,4 @@
-//! Compares the JSON of `redrive lag` and `redrive trace` with the handler's journal.
+//! Compares the JSON of `redrive lag`, `redrive trace` and a dry run of a replay with the handler's journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -141,6 +141,33 @@ pub(super) fn trace(lines: &[Value], records: &[&Known], allowed: Allowed) -> Ve
     found
 }
 
+/// Compares the dry run of a replay of all cases under the default order. `records` are in source
+/// order. A dead letter is overtaken if a later record of its key has succeeded.
+pub(super) fn replay(preview: &Value, records: &[Known]) -> Vec<String> {
+    let mut succeeded = BTreeSet::new();
+    let mut overtaken = 0;
+    let mut clear = 0;
+    for record in records.iter().rev() {
+        match record.fate() {
+            Some(Fate::Output) => {
+                succeeded.insert(&record.key);
+            }
+            Some(Fate::DeadLetter) if succeeded.contains(&record.key) => overtaken += 1,
+            Some(Fate::DeadLetter) => clear += 1,
+            Some(Fate::Stale) | None => {}
+        }
+    }
+    let count = |pointer| preview.pointer(pointer).and_then(Value::as_u64);
+    [("/to_send", clear), ("/left_out/overtaken", overtaken)]
+        .into_iter()
+        .map(|(name, implied)| (name, count(name).unwrap_or_default(), implied))
+        .filter(|(_, reported, implied)| reported != implied)
+        .map(|(name, reported, implied)| {
+            format!("a replay's dry run has {name} {reported}, and the journal implies {implied}")
+        })
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -189,6 +216,22 @@ mod tests {
         with_loss["losses"] = json!([{ "records": 1 }]);
         assert_eq!(count(&with_loss, HOLDS), 1);
         assert_eq!(count(&Value::Null, HOLDS), 6);
+    }
+
+    #[test]
+    fn only_a_dead_letter_before_a_success_of_its_key_is_overtaken() {
+        let dead = known(0, 1, Some(Fate::DeadLetter));
+        let records = [
+            dead.clone(),
+            known(1, 0, Some(Fate::Output)),
+            dead.clone(),
+            dead,
+        ];
+        let count = |to_send: u64, overtaken: u64| {
+            let preview = json!({ "to_send": to_send, "left_out": { "overtaken": overtaken } });
+            replay(&preview, &records).len()
+        };
+        assert_eq!([count(2, 1), count(2, 0), count(3, 0)], [0, 1, 2]);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Waits for a round to come to rest, and then checks `redrive lag` and `redrive trace`.
+//! Waits for a round to come to rest, and then checks `redrive lag`, `redrive trace` and
+//! replays of overtaken cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ pub(in crate::chaos) struct Rest<'a> {
     journal: &'a Journal,
     workload: Workload,
     allowed: Allowed,
+    has_default_order: bool,
     cli: Cli,
     reader: TopicReader,
     /// Gets the last output of each command.
@@ -59,6 +61,7 @@ impl<'a> Rest<'a> {
                 in_tiers: policy.order.gap_timeout().is_some(),
                 unknown_success: policy.order.is_guarded() && may_share_ids,
             },
+            has_default_order: drawn.has_default_order(),
             cli: Cli::of(redrive, stage),
             reader: TopicReader::new(found::client(&stage.bootstrap), Isolation::Committed)?,
             folder: folder.to_owned(),
@@ -121,6 +124,31 @@ impl<'a> Rest<'a> {
             }
             ensure!(since.elapsed() < STALLED, "calls go on in the {when}");
         }
+    }
+
+    /// Returns what is wrong with replays at the end of a round. A replay of the overtaken cases must
+    /// send nothing, which the ledger checks too.
+    pub(in crate::chaos) fn check_replays(&mut self, sent: usize) -> Result<Vec<String>> {
+        if !self.has_default_order {
+            return Ok(Vec::new());
+        }
+        let records = self.records(sent, None)?;
+        let replay = [
+            "dlq", "replay", "--by", "chaos", "--ticket", "CHAOS", "--all",
+        ];
+        let previews = self.json("end", &replay)?;
+        let preview = previews.first().unwrap_or(&Value::Null);
+        let mut found = reports::replay(preview, &records);
+        if preview.pointer("/left_out/overtaken").is_some() {
+            let only_overtaken = ["--overtaken", "--yes", "--pipeline", &self.cli.pipeline];
+            let output = self.cli.run(&[&replay[..], &only_overtaken].concat())?;
+            if output.status.success() {
+                found.push(format!(
+                    "a replay of overtaken cases has succeeded: {output:?}"
+                ));
+            }
+        }
+        Ok(found)
     }
 
     /// The source records by partition and offset.

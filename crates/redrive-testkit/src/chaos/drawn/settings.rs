@@ -159,10 +159,10 @@ fn order(order: &OrderPolicy, keys: &mut Keys) {
             }
         }
     }
-    if order.parks() && order.is_guarded() {
+    if order.is_guarded() && order.parks() {
         keys.text("order.while-retrying", "park");
     }
-    if order.holds() {
+    if order.holds() && !order.is_strict() {
         keys.set("order.held-per-key", order.held.per_key);
     }
 }
@@ -244,12 +244,29 @@ const fn scaled(rate: Rate, factor: u32) -> Rate {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
+    use redrive_core::config::policy::OrderMode;
     use redrive_topology::environment::Process;
     use redrive_topology::model::Topology;
 
     use crate::chaos::Mode;
     use crate::chaos::drawn::{Drawn, FIRST_SEED};
     use crate::chaos::stage::topology;
+
+    #[test]
+    fn the_default_order_is_drawn_most_often() {
+        let mut counts = HashMap::<_, usize>::new();
+        for seed in FIRST_SEED..FIRST_SEED + 300 {
+            let mode = std::mem::discriminant(&Drawn::new(seed).policy().order.mode);
+            *counts.entry(mode).or_default() += 1;
+        }
+        let default = counts.remove(&std::mem::discriminant(&OrderMode::default()));
+        assert!(
+            default > counts.values().copied().max(),
+            "{default:?} {counts:?}"
+        );
+    }
 
     #[test]
     fn every_seed_gives_a_valid_topology_with_the_drawn_order_tenants_and_batches() {

@@ -29,6 +29,7 @@ pub(in crate::chaos) struct Workload {
     /// The ledger knows only record keys, so each partition then has a single one.
     is_ordered_by_partition: bool,
     has_sources: bool,
+    has_default_order: bool,
     tenants: u64,
     /// Percent of the records that do not have the usual tenant of their key.
     strays: u64,
@@ -44,6 +45,7 @@ impl Workload {
         Self {
             is_ordered_by_partition: order.key == OrderKey::Partition,
             has_sources: drawn.has_sources(),
+            has_default_order: drawn.has_default_order(),
             tenants: tenants.map_or(1, |tenants| tenants.count),
             strays: tenants
                 .filter(|_| !may_circle)
@@ -51,10 +53,16 @@ impl Workload {
         }
     }
 
-    /// An invalid record becomes a dead letter. It has a key of its own, so that the fates of the
-    /// others are known in advance.
+    /// An invalid record becomes a dead letter.
     pub(super) const fn is_invalid(self, number: usize) -> bool {
         !self.is_ordered_by_partition && number % INVALID_EVERY == INVALID_EVERY - 1
+    }
+
+    /// An invalid record has a key of its own, so that the fates of the others are known in advance.
+    /// Under the default order they are known anyway, and every second one can be overtaken.
+    const fn has_own_key(self, number: usize) -> bool {
+        let may_share = self.has_default_order && (number / INVALID_EVERY).is_multiple_of(2);
+        self.is_invalid(number) && !may_share
     }
 
     /// `None` leaves the choice to the producer.
@@ -86,7 +94,7 @@ impl Workload {
     pub(in crate::chaos) fn key(self, number: usize) -> String {
         match self.partition(number) {
             Some(partition) => format!("partition-{partition}"),
-            None if self.is_invalid(number) => format!("invalid-{number}"),
+            None if self.has_own_key(number) => format!("invalid-{number}"),
             // The topics have equal keys at the same time.
             None if self.has_sources => format!("key-{}", short_lived_key(number) / TOPICS),
             None => format!("key-{}", short_lived_key(number)),
@@ -112,7 +120,7 @@ pub(super) fn script(
     let drawn = drawn.clone();
     let mut random = Random::new(drawn.plan.seed);
     let mut outage_began = None;
-    // Under `park`, every failure and every job stops the whole partition.
+    // If records are held, every failure and every job stops the whole partition.
     let is_serial = workload.is_ordered_by_partition && drawn.policy().order.holds();
     let calls = if is_serial { 1_000 } else { 100 };
     move |number| {
