@@ -54,8 +54,8 @@ export const TicketField = ({ isRequired }: { isRequired?: boolean }): VNode => 
 export const Fold = ({ label, children }: { label: string; children: ComponentChildren }): VNode =>
   <details class="fold"><summary>{label}</summary><div>{children}</div></details>;
 
-export const Checkbox = ({ name, text }: { name: string; text: string }): VNode =>
-  <label class="row"><input type="checkbox" name={name} /><span class="fill"><Prose text={text} /></span></label>;
+export const Checkbox = ({ name, text, isChecked }: { name: string; text: string; isChecked?: boolean }): VNode =>
+  <label class="row"><input type="checkbox" name={name} defaultChecked={isChecked} /><span class="fill"><Prose text={text} /></span></label>;
 
 interface ButtonProps {
   label: string;

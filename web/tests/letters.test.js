@@ -23,10 +23,10 @@ const group = name => [{ id: 'detail-00000000000000ab', name, count: 1200, first
 const job = more => ({
   id: 'replay-1', kind: 'replay', by: 'ada', ticket: 'OPS-1', filter: ['--reason=http-422'], options: {}, state: 'running', why: null, success: false,
   started: NOW, rate: 20, planned: 1197, sent: 300, under_way: 20, results: { recovered: 280 }, left_out: { claimed: 3 }, left: [], troubles: [],
-  applied: 280, summary: ['280 of 1197 applied'], differences: [], ...more,
+  applied: 280, overtaken: 0, summary: ['280 of 1197 applied'], differences: [], ...more,
 });
 const PREVIEW = {
-  matched: 1200, to_send: 1197, groups: { 'permanent http-422': 1197 }, foreseen: { stale: 4 }, replayed_before: 0, left_out: { claimed: 3 },
+  matched: 1200, to_send: 1197, groups: { 'permanent http-422': 1197 }, foreseen: { stale: 4 }, replayed_before: 0, sent_overtaken: 0, left_out: { claimed: 3 },
   forecast: { to_handler: 1193, not_called: [{ cause: 'stale', why: 'the guard drops them', count: 4, first: [ID] }] },
   left_out_first: [], destination: 'shop.payments.replay', rate: 20, seconds: 60, refusal: null,
 };
@@ -36,7 +36,7 @@ const person = role => ({ name: 'ada', role, tokens: true, pipelines: ['payments
 const usual = () => ({
   'GET session': [200, person('operator')],
   'POST list': [200, { letters: [letter(), letter({ case: 'payments/3/16#2', state: 'claimed', owner: 'bob', key: null })], without_evidence: [], more: 1198, unread: 0, next: 'c-1' }],
-  'POST select': [200, { filter: PINNED, total: 1200, groups: group('http-422: no such customer (#)'), letters: [letter()] }],
+  'POST select': [200, { filter: PINNED, total: 1200, groups: group('http-422: no such customer (#)'), letters: [letter()], overtaken: {} }],
   'POST groups': [200, {
     total: 1200, by: { 'class': group('permanent'), 'reason': group('http-422'), 'detail': group('http-422: no such customer (#)'), 'origin': group('payments/3'), 'schema-id': [], 'last-failure': [] },
   }],
@@ -143,7 +143,7 @@ describe('the section of dead letters', () => {
     server.send(lag(busy({ at: Date.now() + 3_600_000, stopped_keys: { count: 12, waiting: 30, oldest: [stop(ID, 1), stop('payments/0/2#1', 0)] } })));
     await open();
     await page.evaluate(() => { location.hash = '#pipeline-payments'; });
-    await says(page, /Stopped keys .* <b>order-7 \S+ 1 record 2m hidden payments\/0\/2#1 0 records 2m .*oldest of 12 keys/);
+    await says(page, /Stopped keys .* <b>order-7 \S+ 1 record 2m Give up the backlog hidden payments\/0\/2#1 0 records 2m .*oldest of 12 keys/);
   });
 
   test('keeps selected rows across pages, and closes exactly those that were previewed', async () => {
@@ -185,6 +185,111 @@ describe('the section of dead letters', () => {
     await click('Replay 1,197');
     await says(page, /selection has changed/);
     assert.deepEqual(await buttons(), ['Preview']);
+  });
+
+  const planned = more => [200, { preview: { ...PREVIEW, ...more }, digest: 'd-1', why: { 'overtaken': 'newer data exists', 'max-replays': 'they were replayed too often' } }];
+
+  test('marks overtaken cases in the list, and sends those of the whole filter anyway in one replay', async () => {
+    answers['POST list'][1].letters = ['yes', 'unknown', undefined].map((overtaken, n) => letter({ case: `payments/3/${n}#1`, key: '<b>c', overtaken }));
+    await open('list?reason=http-422');
+    await shows('overtaken', /2 cases on this page may be overtaken .* suits an event.* suits a state.* Open overtaken <b>c .* Open may be overtaken <b>c .* Open <b>c/);
+    const filter = { ...PINNED, overtaken: true };
+    Object.assign(answers['POST select'][1], { filter, overtaken: { yes: 1198, unknown: 2 } });
+    answers['POST replay'] = planned({ sent_overtaken: 1197, overwrite_warning: 'they overwrite newer data' });
+    await click('Send anyway');
+    await says(page, /Send anyway: 1,200 dead letters selected .* 1,198 overtaken · 2 may be overtaken/);
+    assert.deepEqual(last('POST select').filter, { reason: 'http-422', overtaken: true });
+    await fill('Ticket', 'OPS-1');
+    await click('Preview');
+    await says(page, /Overtaken, sent anyway 1,197 .* they overwrite newer data/);
+    answers['POST replay'] = [202, job()];
+    await click('Replay 1,197');
+    await says(page, /in flight/);
+    assert.deepEqual(last('POST replay'), { filter, options: { 'verified': false, 'send-overtaken': true }, digest: 'd-1', ticket: 'OPS-1', yes: true });
+  });
+
+  test('does not send overtaken cases because a filter selects them', async () => {
+    await open('replay?overtaken=true');
+    await click('Preview');
+    await says(page, /would be sent/);
+    assert.deepEqual([last('POST select').filter, last('POST replay').options], [{ overtaken: true }, { verified: false }]);
+  });
+
+  test('offers both choices and the way past max-replays in a preview, and forgets them when a field changes', async () => {
+    const refusal = 'all 4 matching records are excluded\nhint: pass --send-overtaken\nhint: pass --ignore-max-replays';
+    answers['POST replay'] = planned({ to_send: 0, left_out: { 'overtaken': 3, 'max-replays': 1 }, refusal });
+    await open('replay?reason=http-422');
+    await click('Preview');
+    await shows('left-out', /3 records are overtaken, and would not be sent .* 1 case reached max-replays.* all 4 matching records are excluded/);
+    assert.doesNotMatch(await words(page, 'main'), /pass --/);
+    assert.equal(await page.getByRole('link', { name: 'Close as stale' }).getAttribute('href'), '#letters/payments/stale?reason=http-422');
+    answers['POST replay'] = planned({ to_send: 3, left_out: { 'max-replays': 1 } });
+    await click('Send anyway');
+    await says(page, /3 of 1,200 would be sent/);
+    answers['POST replay'] = planned({ to_send: 4, left_out: {} });
+    await click('Ignore max-replays');
+    await says(page, /4 of 1,200 would be sent/);
+    assert.deepEqual(last('POST replay'), { filter: PINNED, options: { 'verified': false, 'send-overtaken': true, 'ignore-max-replays': true } });
+    await unfold(page);
+    await fill('Canary', '5');
+    await click('Preview');
+    await says(page, /4 of 1,200 would be sent/);
+    assert.deepEqual(last('POST replay').options, { canary: 5, verified: false });
+  });
+
+  test('leads from the result of a replay to closing the overtaken cases of its filter as stale', async () => {
+    const done = filter => [200, job({ state: 'done', under_way: 0, overtaken: 10, filter })];
+    for (const filter of [['--key=***'], ['--header=a=1', '--header=b=2'], ['--tenant=']]) {
+      answers['GET jobs/replay-1'] = done(filter);
+      await page.goto('about:blank');
+      await open('job?id=replay-1');
+      await says(page, /10 cases are overtaken, and left open .* suits a state. List all overtaken cases/);
+    }
+    answers['GET jobs/replay-1'] = done([ID, 'payments/0/1#1', '--source-topic=db.*', '--detail-matches=a=<b>']);
+    await page.reload();
+    await says(page, /Send anyway Close as stale/);
+    const filter = answers['POST select'][1].filter = { ...PINNED, overtaken: true };
+    answers['POST close'] = [200, { matched: 10, refused: 0, digest: 'd-2', cases: [] }];
+    await click('Close as stale');
+    await fill('Note', 'newer data exists');
+    assert.deepEqual(last('POST select').filter, { 'cases': [ID, 'payments/0/1#1'], 'source-topic': 'db.*', 'detail-matches': 'a=<b>', 'overtaken': true });
+    await click('Preview');
+    await says(page, /10 of 1,200 would be closed Left out because they are not overtaken/);
+    answers['POST close'] = [200, { counts: { obeyed: 10 }, responses: [] }];
+    await click('Close 10');
+    await says(page, /Closed 10 cases/);
+    assert.deepEqual(last('POST close'), { filter, as: 'stale', note: 'newer data exists', digest: 'd-2', yes: true });
+  });
+
+  test('says why a replay leaves a case out, and offers the choices only to an operator', async () => {
+    answers['POST show'] = [200, deadLetterDetails({ held_behind: 2 }, { overtaken: 'yes', max_replays_reached: true })];
+    for (const [role, links] of [['viewer', 0], ['operator', 3]]) {
+      answers['GET session'] = [200, person(role)];
+      await page.goto('about:blank');
+      await open('case?id=x');
+      await says(page, /reached max-replays.*Ignore max-replays.* This case is overtaken A later record of its key/);
+      assert.equal(await page.getByRole('link', { name: /Send anyway|Close as stale|Give up the backlog/ }).count(), links);
+    }
+  });
+
+  test('gives up the backlog of a stopped key after a preview', async () => {
+    const oldest = [{ case: ID, waiting: 299, since: 0, age_seconds: 120, max_replays_reached: true }];
+    answers['POST keys/list'] = [200, { keys: [], more: 0, masked: false }];
+    server.send(lag(busy({ at: Date.now() + 3_600_000, stopped_keys: { count: 1, waiting: 299, oldest } })));
+    await page.goto(`${server.url}#pipeline-payments`);
+    await says(page, /Stopped keys .* max-replays reached 299 records .*Ignore max-replays/);
+    const filter = { cases: [ID] };
+    Object.assign(answers['POST select'][1], { filter, total: 1 });
+    answers['POST close'] = [200, { ...ONE_CHANGE[1], backlog: { keys: 1, records: 299 } }];
+    await click('Give up the backlog');
+    await fill('Note', 'the account is gone');
+    await click('Preview');
+    await shows('backlog', /1 of 1 would be closed The backlog of 1 key would be given up: 299 records/);
+    answers['POST close'] = [200, { counts: { obeyed: 1 }, responses: [] }];
+    await click('Close 1');
+    await says(page, /Closed 1 case/);
+    assert.deepEqual([last('POST select'), last('POST close')],
+      [{ filter }, { filter, 'as': 'wont-fix', 'note': 'the account is gone', 'dead-letter-backlog': true, 'digest': 'd-3', 'yes': true }]);
   });
 
   test('downloads the export of a selection', async () => {

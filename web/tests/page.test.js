@@ -17,7 +17,7 @@ const TOLD = {
   'busy': [/1208 open dead letters Needs attention .* 51026 due.* Warning/, /Source ≤ 51,026 due the oldest for 42s/, /Drained in 1m 22s/,
     /Arriving 1,240\/s Finishing 2,150\/s/, /Handler 2,150\/s · 2.1% errors 3 workers · breaker closed · limit 3,000\/s/, /38 behind their keys/,
     /source \/ 7 has ≤ 6,200 due/, /Dead letters 1,204 open/,
-    /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 deleted by retention 880 recovered 2 will not be fixed/,
+    /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 with a deleted dead letter 880 recovered 2 will not be fixed/,
     /▲ Retention may delete the dead letter of a case in 1d 1h.* Owned by team-payments. Runbook/],
   'waiting-only': [/Healthy No problems .* Source 0 due/, /waiting the next is due in 2s retry.5s .* retry.1m .* retry.1h/, /5.3K until 20m/, /Keeps up/],
   'stalled': [/payments Stalled/, /nothing was committed for 4m/, /Does not drain/],

@@ -170,12 +170,25 @@ describe('the views of records', () => {
     await page.locator('[name=note]').fill('refunded');
     await click('Preview');
     await says(page, /1 key would be released.* 2 held records would follow/);
+    const closes = () => asked.filter(([what]) => what === 'POST dead-letters/close').map(([, sent]) => sent['dead-letter-backlog']);
+    answers['POST dead-letters/close'] = [200, { matched: 1, refused: 0, cases: [], digest: 'd', backlog: { keys: 1, records: 2 } }];
+    await page.getByLabel('Give up the backlog').check();
+    await click('Preview');
+    await says(page, /would be given up: 2 records/);
+    assert.deepEqual(closes(), [undefined, true]);
   });
 
-  test('says that a cancel releases keys', async () => {
+  test('says that a cancel releases keys, and can give up their backlog instead', async () => {
     answers['POST waiting/cancel'][1].releases = { keys: 2, records: 1 };
     await open('cancel');
     await says(page, /2 keys would be released.* 1 held record would follow/);
+    Object.assign(answers['POST waiting/cancel'][1], { releases: null, backlog: { keys: 2, records: 1 } });
+    await page.getByRole('link', { name: 'Give up the backlog instead' }).click();
+    await says(page, /The backlog of 2 keys would be given up: 1 record/);
+    answers['POST waiting/cancel'] = [200, { counts: { obeyed: 120 }, responses: [] }];
+    await click('Cancel 120');
+    await says(page, /Cancelled: 120 records/);
+    assert.deepEqual(asked.filter(([what]) => what === 'POST waiting/cancel').map(([, sent]) => sent.dead_letter_backlog), [undefined, true, true]);
   });
 
   test('shows the progress of a search, and closes the connection to cancel it', async () => {

@@ -3,7 +3,7 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { type Schemas, post } from '../api';
 import { Button, Field, Form, TicketField } from '../form';
-import { count, plural, sum } from '../format';
+import { count, counts, plural, sum } from '../format';
 import { usePreview } from '../preview';
 import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
@@ -11,14 +11,22 @@ import { type Task, TaskStatus, useLoad } from '../task';
 import { Age, Grid, Prose, Wraps } from '../ui';
 import { ChangeForm, type ChangePreview } from './change';
 import { describe, filterOf } from './filter';
+import { shortOvertaken } from './overtaken';
 import { JobForm, type JobPreview } from './replay';
 import { CaseLink, LettersTable } from './table';
 
-export const ACTIONS = {
+export const COMMON_ACTIONS = {
   replay: { label: 'Replay', role: 'operator' },
   claim: { label: 'Claim', role: 'operator' },
   close: { label: 'Close', role: 'operator' },
   export: { label: 'Export', role: 'viewer' },
+} as const;
+
+export const ACTIONS = {
+  ...COMMON_ACTIONS,
+  anyway: { label: 'Send anyway', role: 'operator' },
+  stale: { label: 'Close as stale', role: 'operator' },
+  backlog: { label: 'Give up the backlog', role: 'operator' },
 } as const;
 
 export type Action = keyof typeof ACTIONS;
@@ -30,7 +38,8 @@ interface FormProps {
 }
 
 /** The server fixes the selection when the view opens, so dead letters that arrive later are not in it. */
-export function ActionView({ pipeline, query, action }: Place & { action: Action }): VNode {
+export function ActionView({ pipeline, query: given, action }: Place & { action: Action }): VNode {
+  const query = action === 'anyway' || action === 'stale' ? { ...given, overtaken: 'true' } : given;
   const select = (filter: Schemas['Filter']) => post(pipeline, 'dead-letters/select', { filter });
   const [selection, task, setSelection] = useLoad(() => select(filterOf(query)));
   const [jobPreview, changePreview, may] = [usePreview<JobPreview>(), usePreview<ChangePreview>(), useRole()];
@@ -42,16 +51,18 @@ export function ActionView({ pipeline, query, action }: Place & { action: Action
     {status}
     <Summary pipeline={pipeline} query={query} label={label} selection={selection}>{
       action === 'export' ? <ExportForm pipeline={pipeline} selection={selection} task={task} />
-        : action === 'replay' ? <JobForm pipeline={pipeline} kind="Replay" task={task} preview={jobPreview} filter={() => selection.filter}
+        : action === 'replay' || action === 'anyway' ? <JobForm pipeline={pipeline} kind="Replay" task={task} preview={jobPreview} filter={() => selection.filter}
+          cases={query} overrides={action === 'anyway' ? { 'send-overtaken': true } : {}}
           hasLostHistory={selection.warnings?.some(({ kind }) => kind === 'history-lost')} />
-          : <ChangeForm pipeline={pipeline} verb={action} request={{ filter: selection.filter }} total={selection.total} task={task} preview={changePreview}
+          : <ChangeForm pipeline={pipeline} verb={action === 'claim' ? action : 'close'} request={{ filter: selection.filter }} total={selection.total} task={task} preview={changePreview}
+            closeAs={action === 'stale' ? action : undefined} givesUpBacklog={action === 'backlog'}
             reload={() => select(selection.filter).then(setSelection)} />
     }</Summary>
   </>;
 }
 
 function Summary({ pipeline, query, label, selection, children }: Place & { label: string; selection: Schemas['Selection']; children: ComponentChildren }): VNode {
-  const { filter, total, groups, letters } = selection;
+  const { filter, total, groups, letters, overtaken } = selection;
   const terms = describe(query, 'case');
   const ofAll = (shown: number): string => shown < total ? `${count(shown)} of ${count(total)}` : `all ${count(total)}`;
   return <>
@@ -60,6 +71,7 @@ function Summary({ pipeline, query, label, selection, children }: Place & { labe
       {terms ? <>Filter: <code>{terms}</code></> : <b>All dead letters that await an operator</b>}
       {filter.until && <>, as of <Age at={Date.parse(filter.until)} /></>}. <a href={lettersAddress(pipeline, 'list', query)}>Change the selection</a>
     </p>
+    {Object.keys(overtaken).length > 0 && <p>Among them: {counts(overtaken, shortOvertaken)}.</p>}
     {total > 0 && <div class="asking">{children}</div>}
     {groups.length > 0 && <>
       <h3>Selected, by reason and error text ({ofAll(sum(groups, group => group.count))})</h3>

@@ -15,6 +15,8 @@ import { Age, Bytes, Facts, Message, Ownership } from '../ui';
 import { type Change, ChangeForm, type ChangePreview } from './change';
 import { Edit } from './edit';
 import { indented } from './json';
+import { CloseAsStale, OVERTAKEN, Overtaken, SendAnyway } from './overtaken';
+import { GiveUpBacklog, MAX_REPLAYS_HINT } from './stop';
 import { StateBadge, reasonOf } from './table';
 
 type Visibility = Pick<Schemas['ShowRequest'], 'values' | 'unmask'>;
@@ -61,12 +63,17 @@ export function Case({ pipeline, query }: Place): VNode {
     {letter ? <div class="failed">
       <p><b>{sentence(letter.class)} failure: {reasonOf(letter)}</b> <span class="soft">after {plural(letter.attempts, 'attempt')}, <Age at={letter.at} /></span></p>
       {letter.detail && <code tabIndex={letter.detail.length > 400 ? 0 : undefined}>{indented(letter.detail)}</code>}
-    </div> : <p class="soft">Retention has deleted its dead letter.</p>}
+    </div> : <p class="soft">Its dead letter was deleted.</p>}
     {found.held_behind != null && <Message tone="warn" text={`This case has stopped its key, with ${plural(found.held_behind, 'held record')}`}
       hint="The key continues when the case is replayed successfully or closed." />}
+    {letter?.max_replays_reached && <Message tone="warn" text="This case has reached `max-replays`, so a replay leaves it out" hint={MAX_REPLAYS_HINT} />}
+    {letter?.overtaken && <Overtaken text={`This case ${letter.overtaken === 'unknown' ? '' : 'is '}${OVERTAKEN[letter.overtaken][0]}`} why={OVERTAKEN[letter.overtaken][1]}>
+      {letter.overtaken !== 'unknown' && <><SendAnyway pipeline={pipeline} query={{ cases: id }} /><CloseAsStale pipeline={pipeline} query={{ cases: id }} /></>}
+    </Overtaken>}
     {may('operator') && changes.length > 0 && <div class="row">
       {isOpen && <a class="button main" href={lettersAddress(pipeline, 'replay', { cases: id })}>Replay</a>}
       {mayEdit && toggle('edit')}{changes.map(toggle)}
+      {Boolean(found.held_behind) && changes.includes('close') && <GiveUpBacklog pipeline={pipeline} id={id} />}
     </div>}
     {action && <div class="asking spaced">{action === 'edit' ? <Edit pipeline={pipeline} id={id} />
       : <ChangeForm key={action} pipeline={pipeline} verb={action} total={1} task={task} preview={preview} isEager

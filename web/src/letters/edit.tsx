@@ -17,7 +17,7 @@ export function Edit({ pipeline, id }: { pipeline: string; id: string }): VNode 
   const isBinary = typeof view === 'object' && 'b64' in view;
   const text = typeof view === 'string' ? view : 'b64' in view ? view.b64 : 'masked' in view ? view.masked : '';
   return <>
-    {found && <JobForm pipeline={pipeline} kind="Edit" task={task} preview={preview} filter={() => ({ cases: [id] })}
+    {found && <JobForm pipeline={pipeline} kind="Edit" task={task} preview={preview} filter={() => ({ cases: [id] })} cases={{ cases: id }}
       value={({ value = '' }) => isBinary ? { b64: value.trim() } : value}>
       <div>
         <label for="field-value"><small>{isBinary ? 'Corrected value, in base64' : 'Corrected value'}</small></label>

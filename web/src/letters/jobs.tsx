@@ -10,6 +10,8 @@ import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
 import { type Task, TaskStatus, useLoad, usePolling } from '../task';
 import { Age, Bar, Facts, Figure, Grid, Prose, Wraps } from '../ui';
+import { queryOf } from './filter';
+import { CloseAsStale, Overtaken, SendAnyway, areOvertaken } from './overtaken';
 import { StateBadge } from './table';
 
 const POLL_MS = 1000;
@@ -61,7 +63,7 @@ export function Job({ pipeline, query: { id = '' } }: Place): VNode {
     const command = COMMANDS.find(command => command === button);
     setJob(await (command ? post(pipeline, `jobs/{id}/${command}`, {}, id) : post(pipeline, 'jobs/{id}/rate', { rate }, id)));
   });
-  const why = job.why ?? (job.state === 'interrupted' ? 'no process is running this job' : job.state === 'done' && !job.success ? 'not as expected' : '');
+  const why = job.why ?? (job.state === 'interrupted' ? 'no process is running this job' : job.state === 'done' && !job.success && !job.overtaken ? 'not as expected' : '');
   return <>
     {status}
     <div class="row"><h3>{job.id}</h3><JobBadge job={job} /><span><Prose text={why} /></span></div>
@@ -69,6 +71,7 @@ export function Job({ pipeline, query: { id = '' } }: Place): VNode {
       <p class="large"><Figure n={job.sent} word={`of ${count(job.planned)} sent`} /> · <Figure n={ended} word="ended" /> · <Figure n={job.under_way} word="in flight" /></p>
       <Bar whole={job.planned} solid={ended} hatched={job.under_way} />
     </div>
+    {job.overtaken > 0 && <OvertakenOf pipeline={pipeline} job={job} />}
     <Facts rows={[
       ['Results', counts(job.results, plain) || 'none yet'],
       ['Outcome', lines(job.summary)],
@@ -89,4 +92,16 @@ export function Job({ pipeline, query: { id = '' } }: Place): VNode {
     </Form>}
     {job.kind !== 'resend' && <p><a href={lettersAddress(pipeline, 'list', { 'replayed-by': job.id })}>Cases in this replay</a></p>}
   </>;
+}
+
+/** A replay would not send an edit's value, and a resend has no cases. */
+function OvertakenOf({ pipeline, job: { kind, overtaken, filter } }: { pipeline: string; job: Schemas['Job'] }): VNode {
+  const query = queryOf(filter);
+  const again = <small>To send anyway, repeat the {kind} and choose that in its preview.</small>;
+  if (kind === 'resend') return <Overtaken text={`${areOvertaken(overtaken, 'record')}, and not sent`}>{again}</Overtaken>;
+  return <Overtaken text={`${areOvertaken(overtaken, 'case')}, and left open`}>
+    {!query ? <a class="button" href={lettersAddress(pipeline, 'list', { overtaken: 'true' })}>List all overtaken cases</a>
+      : <>{kind === 'replay' && <SendAnyway pipeline={pipeline} query={query} />}<CloseAsStale pipeline={pipeline} query={query} /></>}
+    {kind === 'edit' && again}
+  </Overtaken>;
 }

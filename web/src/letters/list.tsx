@@ -3,22 +3,23 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { post } from '../api';
-import { count, sum } from '../format';
+import { count, plural, sum } from '../format';
 import { useParties } from '../records/party';
 import { type Place, lettersAddress } from '../route';
 import { useSelection } from '../selection';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
 import { Age, Bar, Figure, Grid, ROWS, Wraps } from '../ui';
-import { ACTIONS } from './actions';
+import { COMMON_ACTIONS } from './actions';
 import { filterOf } from './filter';
+import { CloseAsStale, Overtaken, SendAnyway, shortOvertaken } from './overtaken';
 import { CaseLink, LettersTable, StateBadge } from './table';
 
 const PAGE_ROWS = 50;
 
 const GROUP_KINDS = {
   'tenant': 'Tenant', 'source-topic': 'Source topic', 'detail': 'Reason and error text', 'reason': 'Reason', 'last-failure': 'Last failure',
-  'class': 'Class', 'origin': 'Origin', 'schema-id': 'Schema id',
+  'class': 'Class', 'origin': 'Origin', 'schema-id': 'Schema id', 'overtaken': 'Overtaken',
 };
 
 const Nothing = ({ query }: Pick<Place, 'query'>): VNode =>
@@ -43,14 +44,20 @@ export function List({ pipeline, query }: Place): VNode {
   const before = cursors.length * PAGE_ROWS;
   const total = before + ids.length + more;
   const selected = selection.ids.length;
+  const chosen = selected ? { cases: selection.ids.join(' ') } : query;
+  const overtaken = letters.filter(letter => letter.overtaken);
   return <>
     {status}
     <div class="row actions">
       <b>{selected ? `${count(selected)} selected:` : `All ${unread ? '' : `${count(total)} `}${query.group ? 'in this group' : 'that match'}:`}</b>
-      {Object.entries(ACTIONS).map(([view, { label, role }]) =>
-        may(role) && <a href={lettersAddress(pipeline, view, selected ? { cases: selection.ids.join(' ') } : query)}>{label}</a>)}
+      {Object.entries(COMMON_ACTIONS).map(([view, { label, role }]) =>
+        may(role) && <a href={lettersAddress(pipeline, view, chosen)}>{label}</a>)}
       {selected > 0 && <button onClick={selection.clear}>Clear the selection</button>}
     </div>
+    {overtaken.length > 0 && <Overtaken text={`${plural(overtaken.length, 'case')} on this page ${overtaken.some(letter => letter.overtaken !== 'yes') ? 'may be' : overtaken.length === 1 ? 'is' : 'are'} overtaken`}>
+      <SendAnyway pipeline={pipeline} query={chosen} /><CloseAsStale pipeline={pipeline} query={chosen} />
+      <small>Each applies to the overtaken cases among {selected ? 'the selected ones' : 'all that match'}.</small>
+    </Overtaken>}
     <div class="row apart">
       <label class="row">{selection.box('Select this page', ids)}Select this page</label>
       <div class="row">
@@ -74,9 +81,10 @@ export function Groups({ pipeline, query }: Place): VNode {
       <small>Choose a group to list, replay, claim, close or export its dead letters.</small>
       {Object.entries(GROUP_KINDS).map(([kind, title]) => {
         const groups = found.by[kind] ?? [];
+        const label = (name: string): string => kind === 'overtaken' ? shortOvertaken(name) : name;
         return groups.length > (kind === 'source-topic' && !hasSources ? 1 : 0) && <div class="grouped">
           <Grid title={`By ${title.toLowerCase()}`} rows={groups.slice(0, ROWS)} columns={{
-            [title]: of => <Wraps>{of.id ? <a href={members(of.id)}>{of.name}</a> : of.name}</Wraps>,
+            [title]: of => <Wraps>{of.id ? <a href={members(of.id)}>{label(of.name)}</a> : label(of.name)}</Wraps>,
             Count: of => <>{count(of.count)}<Bar whole={found.total} solid={of.count} /></>,
             First: of => <Age at={of.first} />, Last: of => <Age at={of.last} />, Example: of => <CaseLink pipeline={pipeline} id={of.example} />,
           }} />

@@ -4,13 +4,14 @@ import type { ComponentChildren, VNode } from 'preact';
 import { useContext } from 'preact/hooks';
 import { type Schemas, type Warning, hasCode, post } from '../api';
 import { Button, Checkbox, Field, type FieldKind, Fold, Form, TicketField } from '../form';
-import { count, counts, rate, span } from '../format';
+import { count, counts, plural, rate, span } from '../format';
 import type { Preview } from '../preview';
 import { PipelineContext } from '../records/party';
 import { type Query, lettersAddress, navigate } from '../route';
 import type { Task } from '../task';
 import { Facts, Figure, Message, Prose, Wraps } from '../ui';
 import { typed } from './filter';
+import { CloseAsStale, Overtaken, areOvertaken } from './overtaken';
 
 const OPTIONS: Record<string, FieldKind> = {
   'rate': ['Rate', '20/s'], 'canary': ['Canary', '50'], 'stop-after-failures': ['Stop after failures', '5'],
@@ -24,8 +25,12 @@ const STOPS = ['canary', 'stop-after-failures', 'stop-at-failure-rate'];
 /** The most records that a preview names for one cause. */
 const MAX_NAMED = 20;
 
-/** With the filter that it was made for. */
-export type JobPreview = Schemas['ReplayPreview'] & { warnings?: Warning[]; filter: Schemas['Filter'] };
+/** The options that send what a preview has left out. A button in that preview sets one, and previews again. */
+const OVERRIDES = ['send-overtaken', 'ignore-max-replays'] as const;
+type Overrides = Pick<Schemas['ReplayOptions'], typeof OVERRIDES[number]>;
+
+/** With the filter and the overrides that it was made for. */
+export type JobPreview = Schemas['ReplayPreview'] & { warnings?: Warning[]; filter: Schemas['Filter']; overrides: Overrides };
 
 interface JobFormProps {
   pipeline: string;
@@ -36,24 +41,30 @@ interface JobFormProps {
   filter: (fields: Query) => Schemas['Filter'];
   /** The corrected value of an edit. */
   value?: (fields: Query) => Schemas['BytesView'];
+  /** The selected cases, for closing the overtaken ones. A resend has none. */
+  cases?: Query;
+  /** Set in every preview. */
+  overrides?: Overrides;
   hasLostHistory?: boolean;
   children?: ComponentChildren;
 }
 
-export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value, hasLostHistory, children }: JobFormProps): VNode {
+export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value, cases, overrides: always, hasLostHistory, children }: JobFormProps): VNode {
   const isConsumer = Boolean(useContext(PipelineContext)?.return_to);
   const offered = Object.entries(OPTIONS).filter(([name]) => !isConsumer || !STOPS.includes(name));
   const send = (fields: Query, { filter, ...request }: Schemas['ReplayRequest']) => value
     ? post(pipeline, 'dead-letters/edit', { ...request, case: filter?.cases?.[0] ?? '', value: value(fields) })
     : post(pipeline, kind === 'Replay' ? 'dead-letters/replay' : 'resend', { filter, ...request });
   const submit = (fields: Query, step: string): void => task.run(async () => {
+    const added = OVERRIDES.find(name => name === step);
+    const overrides = { ...always, ...step && preview.value?.overrides, ...added && { [added]: true } };
     const options = {
-      ...typed(fields, OPTIONS), verified: 'verified' in fields,
+      ...typed(fields, OPTIONS), verified: 'verified' in fields, ...overrides,
       ...'lost' in fields && { 'ignore-lost-history': true }, ...'expired' in fields && { 'ignore-expiry': true },
     };
     if (step !== 'start' || !preview.value) {
       const filter = filterOf(fields);
-      return preview.load(send(fields, { filter, options }).then(reply => 'preview' in reply ? { ...reply, filter } : undefined));
+      return preview.load(send(fields, { filter, options }).then(reply => 'preview' in reply ? { ...reply, filter, overrides } : undefined));
     }
     const { filter, digest } = preview.value;
     const job = await send(fields, { filter, options, digest, ticket: fields.ticket, yes: true }).catch(error => {
@@ -71,15 +82,26 @@ export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value
       {kind !== 'Resend' && <Checkbox name="verified" text="I have verified that the records of class `unknown` were not applied" />}
       <Checkbox name="expired" text="Ignore expiry: call the handler even for records that are older than `expires-after`" />
     </Fold>
-    {preview.value && <Plan reply={preview.value}>
+    {preview.value && <Plan reply={preview.value} task={task} close={cases && <CloseAsStale pipeline={pipeline} query={cases} />}>
       <Button label={kind === 'Edit' ? 'Replay with this value' : `${kind} ${count(preview.value.preview.to_send)}`} value="start" task={task} isMain />
     </Plan>}
   </Form>;
 }
 
-/** `children` is the button that starts the job. */
-function Plan({ reply: { preview: plan, why }, children }: { reply: JobPreview; children: ComponentChildren }): VNode {
-  const [refusal, hint] = plan.refusal?.split('\nhint: ') ?? [];
+interface PlanProps {
+  reply: JobPreview;
+  task: Task;
+  /** The link that closes the overtaken cases. */
+  close: ComponentChildren;
+  /** The button that starts the job. */
+  children: ComponentChildren;
+}
+
+function Plan({ reply: { preview: plan, why }, task, close, children }: PlanProps): VNode {
+  const { overtaken = 0, 'max-replays': exhausted = 0 } = plan.left_out;
+  // The hints for these two causes name command-line flags, for which there are buttons here.
+  const [refusal, ...hints] = plan.refusal?.split('\nhint: ') ?? [];
+  const hint = hints.filter(hint => !OVERRIDES.some(flag => hint.includes(`--${flag}`))).join('; ');
   return <div class="spaced plan">
     <h3>Preview: nothing is sent yet</h3>
     <p class="large"><Figure n={plan.to_send} word={`of ${count(plan.matched)} would be sent`} /></p>
@@ -90,9 +112,18 @@ function Plan({ reply: { preview: plan, why }, children }: { reply: JobPreview; 
       ['Handler', plan.forecast.to_handler > 0 ? `${count(plan.forecast.to_handler)} would reach it` : 'no record would reach it now'],
       ['Not called', plan.forecast.not_called.length > 0 && <ul>{plan.forecast.not_called.map(group => <NotCalled key={group.cause} group={group} />)}</ul>],
       ['Masked fields kept', plan.kept_masked?.join(', ')],
+      ['Overtaken, sent anyway', plan.sent_overtaken > 0 && count(plan.sent_overtaken)],
       ['Replayed before', plan.replayed_before > 0 && count(plan.replayed_before)],
       ['Left out', counts(plan.left_out, word => `as ${why[word]}`)],
     ]} />
+    {overtaken > 0 && <Overtaken text={`${areOvertaken(overtaken, 'record')}, and would not be sent`}>
+      <Button label="Send anyway" value="send-overtaken" task={task} skipsChecks />{close}<small>Nothing changes before you confirm another preview.</small>
+    </Overtaken>}
+    {exhausted > 0 && <>
+      <Message tone="warn" text={`${plural(exhausted, 'case')} reached \`max-replays\`, and would not be sent`}
+        hint="If the cause is fixed, ignore the limit. Otherwise close the case, which also releases a stopped key." />
+      <div><Button label="Ignore max-replays" value="ignore-max-replays" task={task} skipsChecks /></div>
+    </>}
     {plan.overwrite_warning && !refusal && <Message tone="warn" text={plan.overwrite_warning} />}
     {refusal ? <Message tone="warn" text={refusal} hint={hint} /> : <div>{children}</div>}
   </div>;

@@ -7,6 +7,7 @@ import { type Scope, usePartyColumns } from '../records/party';
 import { plain } from '../records/words';
 import { lettersAddress } from '../route';
 import { Age, Bytes, Grid, LONGEST_KEY, type Tone, Wraps } from '../ui';
+import { shortOvertaken } from './overtaken';
 
 type Letter = Schemas['DeadLetter'];
 
@@ -41,7 +42,10 @@ export function LettersTable({ title, letters, name, scope }: Props): VNode | nu
   const parties = usePartyColumns(letters, scope);
   return letters.length === 0 ? null : <Grid<Letter> title={title} rows={letters} columns={{
     Case: of => name(of.case),
-    State: of => <><StateBadge state={of.state} />{of.owner && <small>by {of.owner}</small>}{of.history_lost && <small>history lost</small>}</>,
+    State: of => <>
+      <StateBadge state={of.state} />{of.owner && <small>by {of.owner}</small>}{of.history_lost && <small>history lost</small>}
+      {of.overtaken && <small>{shortOvertaken(of.overtaken)}</small>}{of.max_replays_reached && <small>max-replays reached</small>}
+    </>,
     ...parties,
     Key: of => <Key view={of.decoded_key ?? of.key} />,
     Failure: of => <Failure reason={reasonOf(of)} note={`${of.class}, ${plural(of.attempts, 'attempt')}`} detail={of.detail} />,

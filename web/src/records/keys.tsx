@@ -3,6 +3,7 @@
 import type { VNode } from 'preact';
 import { type Schemas, post, scan } from '../api';
 import { count, plural, span } from '../format';
+import { GiveUpBacklog } from '../letters/stop';
 import { Failure, Key, reasonOf } from '../letters/table';
 import { type Place, type Query, lettersAddress, recordsAddress } from '../route';
 import { useRole } from '../session';
@@ -79,7 +80,7 @@ function Cause({ pipeline, state: { blocker, waiting, dead, stop, held: [first] 
   </>;
 }
 
-function Actions({ pipeline, state: { blocker, stop, skip_to: to, key_base64, partition, source_topic } }: RowProps): VNode {
+function Actions({ pipeline, state: { blocker, stop, held_count, skip_to: to, key_base64, partition, source_topic } }: RowProps): VNode {
   const may = useRole();
   const records = blocker?.next_attempt_at != null && may('operator') && blocker.record;
   const id = stop?.case ?? blocker?.case;
@@ -87,6 +88,7 @@ function Actions({ pipeline, state: { blocker, stop, skip_to: to, key_base64, pa
   return <div class="acts">
     {records && <>{act('Retry now', 'expedite', { records })}{act('Cancel', 'cancel', { records })}</>}
     {id && <a class="button" href={lettersAddress(pipeline, 'case', { id })}>Open the case</a>}
+    {stop && held_count > 0 && <GiveUpBacklog pipeline={pipeline} id={stop.case} />}
     {to && (may('admin') ? act(`Skip to version ${to}`, 'skip', { key: `base64:${key_base64}`, partition: `${partition}`, to, ...source_topic && { source_topic } })
       : <small>An admin can skip to version {to}.</small>)}
   </div>;

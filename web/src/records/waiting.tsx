@@ -14,7 +14,7 @@ import { TaskStatus, useLoad } from '../task';
 import { Age, Facts, Figure, Grid, Message, Tab } from '../ui';
 import { Confirmation } from './confirmation';
 import { Filters, PartyGroups, PipelineContext, useParties, usePartyColumns } from './party';
-import { Released } from './released';
+import { Backlog, Released } from './released';
 import { OriginLink } from './search';
 
 const TERMS: Record<string, FieldKind> = {
@@ -90,15 +90,16 @@ export function Waiting({ pipeline, query }: Place): VNode {
 }
 
 function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'cancel' }): VNode {
-  const [route, selection] = [`waiting/${action}` as const, { lane: query.lane, all: true }];
+  const route = `waiting/${action}` as const;
+  const selection = { lane: query.lane, all: true, ...action === 'cancel' && query.backlog && { dead_letter_backlog: true } };
   const [verb, effect, done] = action === 'expedite' ? ['Retry', 'retried now', 'Sent for a retry'] : ['Cancel', 'cancelled', 'Cancelled'];
   return <Confirmation<Schemas['WithdrawPreview']> pipeline={pipeline} role="operator" isDestructive={action === 'cancel'}
     preview={() => post(pipeline, route, { ...selection, filter: waitingFilter(query) })}
     apply={({ filter }, ticket) => post(pipeline, route, { ...selection, filter, ticket, yes: true })}
     label={({ matched, limit }) => matched > 0 && `${verb} ${matched > limit ? `the first ${count(limit)}` : count(matched)}`}
     done={(applied, remaining) => `${done}: ${plural(applied, 'record')}.${remaining ? ` Repeat the action for the other ${count(remaining)}.` : ''}`}>
-    {({ matched, tiers, filter, leaves_keys_blocked, releases, unselected_source, not_waiting: gone }) => <>
-      <p class="large"><Figure n={matched} word={`would be ${effect}`} href={recordsAddress(pipeline, 'waiting', query)} /></p>
+    {({ matched, tiers, filter, leaves_keys_blocked, releases, backlog, unselected_source, not_waiting: gone }) => <>
+      <p class="large"><Figure n={matched} word={`would be ${effect}`} href={recordsAddress(pipeline, 'waiting', without(query, 'backlog'))} /></p>
       {gone > 0 && <p>This leaves out {plural(gone, 'selected record')} that {gone === 1 ? 'is' : 'are'} being handled, or already {gone === 1 ? 'has' : 'have'} an outcome.</p>}
       <Facts rows={[
         ['Selection', describe(query, 'record') || 'all waiting records'],
@@ -107,7 +108,8 @@ function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'c
       ]} />
       <Unselected pipeline={pipeline} query={query} n={unselected_source} />
       {action === 'cancel' && <p>They become dead letters whose cases are closed as cancelled. A job in progress is no longer polled, but its service is not told.</p>}
-      <Released releases={releases} />
+      <Released releases={releases} /><Backlog backlog={backlog} />
+      {Boolean(releases?.records) && <p><a href={recordsAddress(pipeline, 'cancel', { ...query, backlog: 'yes' })}>Give up the backlog instead</a></p>}
       {leaves_keys_blocked && <Message tone="warn" text="Later versions of these keys stay blocked" hint="Skip the missing versions under Held keys." />}
     </>}
   </Confirmation>;

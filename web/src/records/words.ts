@@ -1,7 +1,7 @@
 /** Plain words for the names that the API uses. */
 
 const WORDS = new Map([
-  ['awaiting', 'needs action'], ['wont-fix', 'won’t fix'], ['obeyed', 'done'],
+  ['awaiting', 'needs action'], ['wont-fix', 'won’t fix'], ['obeyed', 'done'], ['true', 'yes'], ['max-replays', 'max-replays'],
   ['keep-blocked', 'keep them blocked'], ['skip-version', 'skip this version'],
 ]);
 

@@ -12,7 +12,7 @@ import { useLinks } from './links';
 /** The alert fires this long before retention deletes a dead letter. */
 const EVIDENCE_SECONDS = 48 * 3600;
 
-const WORDS: Record<string, string> = { 'wont-fix': 'will not be fixed', 'evidence-lost': 'deleted by retention' };
+const WORDS: Record<string, string> = { 'wont-fix': 'will not be fixed', 'evidence-lost': 'with a deleted dead letter' };
 
 export function Cases({ p }: { p: PipelineLag }): VNode {
   return <div class="part">
