@@ -14,6 +14,7 @@ use crate::restore::restorer::lane_starts::LaneStarts;
 use crate::restore::restorer::stored_task::StoredTask;
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, RestoreLoop, not_yet};
 use redrive_core::record::position::{Epoch, Lane, Partition};
+use redrive_core::state::Setting;
 use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::worker::read::RestoredTask;
 
@@ -93,7 +94,14 @@ impl RestoreLoop {
             self.has_start.set(true);
         }
 
+        let new_key = state
+            .settings
+            .change_to(&self.topology.settings, Setting::Key);
         let (mut stored, mut task) = StoredTask::open(self, partition, committed, topics, state)?;
+        if let (Some(mark), Some(_)) = (&mut task.mark, new_key) {
+            // Calls under another order key would not update the tails.
+            mark.order_epoch = None;
+        }
         let history = stored.take_history();
         let mut starts = LaneStarts::new(self, &comparison, &stored);
         if let Some(stuck) = starts.resolve(&mut task)? {
