@@ -22,6 +22,7 @@ mod harness;
 mod acls;
 mod admin_api;
 mod admin_authorization;
+mod blocked_keys;
 mod breaker;
 mod clocks;
 mod connections;

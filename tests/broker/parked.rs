@@ -125,7 +125,7 @@ fn a_task_with_one_order_key_reports_that_it_has_reached_the_held_record_limit()
         0,
     );
     eventually("/ready reports the limit", || {
-        probes.responds_with("/ready", 200, "held-record limit reached")
+        probes.responds_with("/ready", 200, "too many blocked keys or held records")
     });
     let counts = |line: &str| {
         line.starts_with("redrive_blocked_seconds")

@@ -11,6 +11,7 @@
 mod avro;
 mod counted;
 mod json;
+mod keys;
 mod records;
 mod versions;
 

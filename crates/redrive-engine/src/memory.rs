@@ -47,6 +47,7 @@ pub(crate) struct HoldLimits {
     pub(crate) task_count: usize,
     /// The bytes of held records that a task may keep in memory.
     pub(crate) cached_per_task: usize,
+    pub(crate) has_ample_memory: bool,
     pub(crate) is_out_of_memory: bool,
     pub(crate) has_most_records: bool,
     /// Whether a record that finds no room to be parked is deferred.
@@ -119,6 +120,10 @@ impl MemoryBudget {
         self.keys
     }
 
+    pub(crate) const fn are_keys_half_full(&self) -> bool {
+        self.deferred.saturating_add(self.keys.total_bytes()) >= self.keys_limit() / 2
+    }
+
     pub(crate) const fn are_keys_full(&self) -> bool {
         self.are_keys_full
     }
@@ -133,11 +138,11 @@ impl MemoryBudget {
         self.check_keys();
     }
 
-    /// Once the limit is reached, a sixteenth of it must become free. Otherwise the sources would
+    /// Once the limit is reached, 1/32 of it must become free. Otherwise the sources would
     /// pause and resume with every commit, and no status would show that they are limited.
     const fn check_keys(&mut self) {
         let margin = if self.are_keys_full {
-            self.keys_limit() / 16
+            self.keys_limit() / 32
         } else {
             0
         };

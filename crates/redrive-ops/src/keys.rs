@@ -10,6 +10,7 @@ use crate::error::DlqError;
 use crate::sources::parse_source_topic;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::record::position::Partition;
+use redrive_core::state::StateEntry;
 use redrive_core::state::guard::Version;
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_kafka::reader::scan::Scan;
@@ -22,10 +23,12 @@ pub mod fixture;
 
 pub mod hold_reason;
 pub mod key_format;
+mod later_records;
 pub mod list;
 pub mod record_ref;
 pub mod report;
 pub mod skip;
+pub mod tally;
 pub mod verify;
 
 use collect::{KeySelection, StateCollector};
@@ -35,6 +38,7 @@ use list::HeldKeyList;
 use redrive_core::redact::{Redacted, Redaction, Redactor};
 use report::KeysReport;
 use skip::Skip;
+use tally::KeyTally;
 
 /// Reads the per-key state of one pipeline. Every call blocks.
 pub struct KeyReader<'a> {
@@ -103,7 +107,7 @@ impl<'a> KeyReader<'a> {
         keys: &BTreeSet<Vec<u8>>,
         max_held: usize,
     ) -> Result<KeysReport, DlqError> {
-        let mut state = self.collect(KeySelection::Keys(keys.clone()))?;
+        let mut state = self.collect(keys.clone(), max_held)?;
         self.decoder.add_decoded(&mut state);
         let Pipeline { name, policy, .. } = self.pipeline;
         Ok(KeysReport::of(
@@ -118,24 +122,44 @@ impl<'a> KeyReader<'a> {
 
     /// The `limit` keys whose records have been held or waiting for longest.
     pub fn held(&mut self, limit: usize) -> Result<HeldKeyList, DlqError> {
-        let mut state = self.collect(KeySelection::Held)?;
-        self.decoder.add_decoded(&mut state);
+        let mut tally = KeyTally::of_topics(self.topics.clone());
+        self.log.read(|record| tally.take(record))?;
+        let mut page = tally.into_page(limit);
+        if !page.is_complete() {
+            self.log.read(|record| page.take(record))?;
+        }
+        let names = self.names_of(page.named().map(|(named, _)| named.key.clone()));
         let Pipeline { name, policy, .. } = self.pipeline;
         Ok(HeldKeyList::of(
             name,
             &policy.order,
-            &state,
-            limit,
+            &page,
+            &names,
             &self.redactor,
         ))
     }
 
-    /// The stopped keys by their cases. Fails if the read takes longer than `limit`.
-    pub fn stopped(self, limit: Duration) -> Result<BTreeMap<String, Redacted>, DlqError> {
+    /// The keys that these cases stop, by case. Fails if the read takes longer than `limit`.
+    pub fn stopped_by(
+        self,
+        cases: &[String],
+        limit: Duration,
+    ) -> Result<BTreeMap<String, Redacted>, DlqError> {
         let mut reader = self.with_scan(Scan::default().limited_to(limit));
-        let rows = reader.held(usize::MAX)?.keys.into_iter();
-        let stopped = rows.filter_map(|row| Some((row.stop?.case, row.key)));
-        Ok(stopped.collect())
+        let mut keys = BTreeMap::new();
+        reader.log.read(|record| {
+            if let Ok(StateEntry::Stop {
+                key,
+                stop: Some(stop),
+            }) = StateEntry::read(record.key, record.value)
+                && cases.contains(&stop.case.to_string())
+            {
+                keys.insert(stop.case.to_string(), key.to_vec());
+            }
+        })?;
+        let names = reader.names_of(keys.values().cloned());
+        let shown = |(case, key): (String, Vec<u8>)| (case, names.shown(&key, &reader.redactor));
+        Ok(keys.into_iter().map(shown).collect())
     }
 
     /// Fails unless keys of this pipeline can wait for missing versions.
@@ -158,7 +182,7 @@ impl<'a> KeyReader<'a> {
         to: Version,
     ) -> Result<Skip, DlqError> {
         let wanted = self.resolve(&[text.to_owned()], encoding)?;
-        let state = self.collect(KeySelection::Keys(wanted))?;
+        let state = self.collect(wanted, usize::MAX)?;
         // A plain JSON key without state is taken as typed.
         let is_decoded = self.decoder.renders() || !state.keys.is_empty();
         if self.topics.is_glob() {
@@ -173,8 +197,21 @@ impl<'a> KeyReader<'a> {
         Ok(Skip::of(&state, key, partition, to))
     }
 
-    fn collect(&self, wanted: KeySelection) -> Result<StateCollector, DlqError> {
-        let mut state = StateCollector::new(wanted);
+    /// A collector without state, which can show these keys.
+    fn names_of(&mut self, keys: impl Iterator<Item = Vec<u8>>) -> StateCollector {
+        let mut names = StateCollector::new(KeySelection::Keys(keys.collect()));
+        names.topics = self.topics.clone();
+        self.decoder.add_decoded(&mut names);
+        names
+    }
+
+    fn collect(
+        &self,
+        keys: BTreeSet<Vec<u8>>,
+        max_held: usize,
+    ) -> Result<StateCollector, DlqError> {
+        let mut state = StateCollector::new(KeySelection::Keys(keys));
+        state.max_held = max_held.max(1);
         state.uses_offsets = self.pipeline.policy.order.uses_offsets();
         state.topics = self.topics.clone();
         state.input_topic = self

@@ -36,7 +36,7 @@ pub enum BlockedBy {
     MemberName,
     /// The topic for stale records cannot be written.
     StaleOutput,
-    /// The held-record limit is reached, so the source partition is paused.
+    /// Blocked keys or held records are at their limit, so the source partition is paused.
     Held,
     /// The state topic has unreadable entries, or records held under a different ordering
     /// configuration.

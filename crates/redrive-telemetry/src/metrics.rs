@@ -361,7 +361,7 @@ impl Families {
             ),
             memory_used: gauge(
                 "memory_used_bytes",
-                "Estimated memory of a worker's records, by stage.",
+                "Estimated memory of a worker's records and waiting keys, by stage.",
                 &["pipeline", "worker", "stage"],
             ),
             wait_reasons: gauge(

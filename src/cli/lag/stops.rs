@@ -31,7 +31,7 @@ impl StoppedKeyNames {
         if cases().any(|case| !self.0.contains_key(&case)) {
             // The ACLs of `status` need not cover the state topic.
             let mut names = KeyReader::open(topology, pipeline, None, redaction)
-                .and_then(|reader| reader.stopped(READ_LIMIT))
+                .and_then(|reader| reader.stopped_by(&Vec::from_iter(cases()), READ_LIMIT))
                 .unwrap_or_default();
             self.0 = cases()
                 .map(|case| (case.clone(), names.remove(&case)))

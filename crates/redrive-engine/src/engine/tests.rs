@@ -60,6 +60,7 @@ mod filter;
 mod guard_fixture;
 mod invariant;
 mod jobs;
+mod key_memory;
 mod latest;
 mod loss;
 mod offset_check;

@@ -187,7 +187,10 @@ pub(super) fn release(
 fn loadable_end(task: &Task) -> Offset {
     // A source record can block one more key. A stored retry can release one, and so can the record
     // whose job slot that retry waits for.
-    if task.order.lacks_memory() && !task.dispatch.awaits_job_slot() {
+    if task.order.lacks_memory()
+        && !task.dispatch.awaits_job_slot()
+        && task.deferral.stored().iter().next().is_some()
+    {
         return Section::Source.start();
     }
     if !task.is_rereading_source() {

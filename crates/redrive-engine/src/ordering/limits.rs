@@ -12,6 +12,7 @@ use redrive_core::worker::event::Report;
 use crate::context::Context;
 use crate::memory::{HoldLimits, KeyUse};
 use crate::outbox::Timer;
+use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -32,13 +33,12 @@ pub(crate) fn enforce(tasks: &mut Tasks, changed: Partition, cx: &mut Context<'_
         return cached_per_task;
     };
     if let Some(store) = task.order.store.as_deref_mut() {
-        let used = store.key_use();
-        let before = std::mem::replace(&mut store.counted, used);
-        cx.memory.resize_keys(before, used);
+        count(store, cx);
     }
     let limits = HoldLimits {
         task_count,
         cached_per_task,
+        has_ample_memory: !cx.memory.are_keys_half_full(),
         is_out_of_memory: cx.memory.are_keys_full(),
         has_most_records: !cx.policy.order.is_strict()
             && cx.memory.keys().records >= bounds.per_worker,
@@ -67,12 +67,24 @@ pub(crate) fn on_removed(removed: &Task, tasks: &Tasks, cx: &mut Context<'_>) {
     }
 }
 
+fn count(store: &mut KeyStore, cx: &mut Context<'_>) {
+    let used = store.key_use();
+    let before = std::mem::replace(&mut store.counted, used);
+    cx.memory.resize_keys(before, used);
+}
+
 fn apply(task: &mut Task, limits: HoldLimits, cx: &mut Context<'_>) {
     let partition = task.partition;
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
     store.held.cache.trim(limits.cached_per_task);
+    store.held.set_slack(if limits.has_ample_memory {
+        limits.cached_per_task
+    } else {
+        0
+    });
+    count(store, cx);
     let spare = |limit: usize| limit / SPARE_DIVISOR / limits.task_count;
     let own = store.counted;
     // A contiguous guard keeps reading, because the missing versions may still arrive.

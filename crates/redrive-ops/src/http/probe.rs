@@ -177,7 +177,7 @@ fn describe(by: BlockedBy, worker: &Worker, now: Monotonic) -> String {
             format!("has tasks that wait for an operator ({cause})")
         }
         BlockedBy::Held => {
-            "has tasks that paused their source: held-record limit reached".to_owned()
+            "has tasks that paused their source: too many blocked keys or held records".to_owned()
         }
         BlockedBy::Registry => "has tasks that wait for the schema registry".to_owned(),
         BlockedBy::Partitions => {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::key_format::{self, KeyTopics};
+use super::later_records::LaterRecords;
 use super::record_ref::RecordRef;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -31,6 +32,8 @@ pub struct StateCollector {
     wanted: KeySelection,
     /// With offsets as versions, a key has no other state than its unresolved ones.
     pub(super) uses_offsets: bool,
+    /// How many held records of a key are listed. At least 1.
+    pub(super) max_held: usize,
     pub(super) topics: KeyTopics,
     pub(super) input_topic: Option<TopicName>,
     /// By order key and task.
@@ -49,13 +52,12 @@ pub(crate) struct CollectedKey {
     pub(super) attempted: Option<Version>,
     /// With offsets, the versions that wait in a tier or are dead letters, and are not stale.
     pub(super) unresolved: Vec<Version>,
-    /// By position in the key's queue.
+    /// The first ones, by position in the key's queue.
     pub(crate) held: BTreeMap<i64, HeldRecordInfo>,
+    pub(super) later: LaterRecords,
     /// That of its last held record. It is read only with the full state.
     pub(super) tenant: Tenant,
     pub(crate) blockers: Blockers,
-    /// When the blockers last changed.
-    pub(super) blocked_since: Option<Timestamp>,
     pub(crate) stop: Option<Stop>,
     /// Entries that cannot be read, by their keys.
     pub(super) unreadable: BTreeMap<Vec<u8>, String>,
@@ -99,7 +101,7 @@ impl CollectedKey {
     fn forget(&mut self, bad: &BadStateEntry) {
         match bad {
             BadStateEntry::Applied { .. } => self.applied = None,
-            BadStateEntry::Held { place, .. } => drop(self.held.remove(place)),
+            BadStateEntry::Held { place, .. } => self.release(*place),
             BadStateEntry::Blockers { .. } => self.blockers = Blockers::default(),
             BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. } => {}
         }
@@ -109,24 +111,25 @@ impl CollectedKey {
         RecordRef::of(stored, self.input_topic.as_ref())
     }
 
-    /// Whether the key is stopped, or any of its records is held or waiting in a tier.
-    pub(super) fn holds(&self) -> bool {
-        !self.held.is_empty() || self.blockers.in_tiers() || self.stop.is_some()
+    pub(super) fn held_count(&self) -> usize {
+        self.held.len() + self.later.len()
     }
 
-    /// When the key stopped, or the oldest of its records began to be held or to wait.
-    pub(super) fn since(&self) -> Option<Timestamp> {
-        let waiting = if self.blockers.in_tiers() {
-            self.blocked_since
-        } else {
-            None
-        };
-        self.held
-            .values()
-            .map(|held| held.since)
-            .chain(waiting)
-            .chain(self.stop.as_ref().map(|stop| stop.since))
-            .min()
+    fn hold(&mut self, position: i64, record: HeldRecordInfo, max_held: usize) {
+        self.later.remove(position);
+        self.held.insert(position, record);
+        if self.held.len() > max_held
+            && let Some((position, record)) = self.held.pop_last()
+        {
+            self.later.insert(position, record);
+        }
+    }
+
+    fn release(&mut self, position: i64) {
+        self.later.remove(position);
+        if self.held.remove(&position).is_some() {
+            self.held.extend(self.later.pop_first());
+        }
     }
 }
 
@@ -135,6 +138,7 @@ impl StateCollector {
         Self {
             wanted,
             uses_offsets: false,
+            max_held: usize::MAX,
             topics: KeyTopics::default(),
             input_topic: None,
             keys: BTreeMap::new(),
@@ -215,13 +219,13 @@ impl StateCollector {
                 ..
             }) => match held_at(&held, logged, whole) {
                 Ok(held) => {
-                    of_key.held.insert(place, held);
+                    of_key.hold(place, held, self.max_held);
                     if whole {
                         of_key.tenant = Tenant::in_headers(&(logged.headers)());
                     }
                 }
                 Err(problem) => {
-                    of_key.held.remove(&place);
+                    of_key.release(place);
                     of_key.unreadable.insert(entry_key.to_vec(), problem);
                 }
             },
@@ -229,9 +233,8 @@ impl StateCollector {
                 position: place,
                 held: None,
                 ..
-            }) => drop(of_key.held.remove(&place)),
+            }) => of_key.release(place),
             Ok(StateEntry::Blockers { blockers, .. }) => {
-                of_key.blocked_since = blockers.is_some().then_some(logged.at);
                 of_key.blockers = blockers.unwrap_or_default();
             }
             Ok(StateEntry::Stop { stop, .. }) => of_key.stop = stop,
@@ -343,4 +346,29 @@ fn held_at(
         fate: envelope.as_ref().and_then(HeldFate::of).cloned(),
         origin: envelope.map(|envelope| envelope.origin),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::fixture::Log;
+
+    #[test]
+    fn held_records_beyond_the_listed_ones_are_counted_and_move_up() {
+        let log = [3, -2, 5, -1, 4, 6, 5]
+            .into_iter()
+            .fold(Log::default(), |log, place| log.held(0, "k", place, 1))
+            .released(0, "k", 4)
+            .released(0, "k", -2)
+            .released(0, "k", -1);
+        let mut state = StateCollector::new(KeySelection::Keys(BTreeSet::from([b"k".to_vec()])));
+        state.max_held = 2;
+        log.read(|logged| state.take(logged));
+        let key = state.keys.values().next().unwrap();
+        assert_eq!(
+            (Vec::from_iter(key.held.keys()), key.held_count()),
+            (vec![&3, &5], 3)
+        );
+        assert!(key.held.values().all(|record| record.origin.is_some()));
+    }
 }

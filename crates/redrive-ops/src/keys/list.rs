@@ -2,12 +2,11 @@
 
 use serde::Serialize;
 
-use super::collect::{CollectedKey, StateCollector};
+use super::collect::StateCollector;
 use super::report::{KeyStop, clock_of, millis};
+use super::tally::{KeyPage, KeyTotals, NamedKey};
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redactor};
-use redrive_core::time::Timestamp;
 
 #[derive(Debug, Serialize)]
 pub struct HeldKeyList {
@@ -43,49 +42,32 @@ impl HeldKeyList {
     pub fn of(
         pipeline: &str,
         order: &OrderPolicy,
-        gathered: &StateCollector,
-        limit: usize,
+        page: &KeyPage,
+        names: &StateCollector,
         redactor: &Redactor,
     ) -> Self {
-        let keys = gathered.keys.iter().filter(|(_, of_key)| of_key.holds());
-        let mut keys: Vec<_> = keys
-            .map(|(at, of_key)| (of_key.since(), at, of_key))
-            .collect();
-        keys.sort_unstable_by_key(|(since, at, _)| (*since, *at));
-        let counts = order.mode.is_contiguous();
-        let line = |(since, (key, partition), of_key): &(
-            Option<Timestamp>,
-            &(Vec<u8>, Partition),
-            &CollectedKey,
-        )| {
-            let clock = clock_of(&gathered.clocks, *partition);
-            let due = if counts {
-                of_key.held.values().map(|held| held.due).min()
-            } else {
-                None
-            };
+        let mut keys = Vec::from_iter(page.named());
+        keys.sort_unstable_by_key(|&(named, totals)| (totals.since, &named.key, named.partition));
+        let line = |(named, totals): (&NamedKey, &KeyTotals)| {
+            let clock = clock_of(&page.clocks, named.partition);
+            let due = totals.due.filter(|_| order.mode.is_contiguous());
             HeldKeyRow {
-                source_topic: gathered.topic(key),
-                key: gathered.shown(key, redactor),
-                key_base64: gathered.base64(key, redactor),
-                key_bytes: key.clone(),
-                partition: partition.0,
-                held: of_key.held.len(),
-                waiting: of_key
-                    .blockers
-                    .aside
-                    .iter()
-                    .map(|run| run.size_hint().0)
-                    .fold(of_key.blockers.waiting.len(), usize::saturating_add),
-                since: since.map_or(0, Timestamp::as_millis),
+                source_topic: names.topic(&named.key),
+                key: names.shown(&named.key, redactor),
+                key_base64: names.base64(&named.key, redactor),
+                key_bytes: named.key.clone(),
+                partition: named.partition.0,
+                held: totals.held,
+                waiting: usize::try_from(totals.waiting).unwrap_or(usize::MAX),
+                since: totals.since.as_millis(),
                 gap_left_ms: due.map(|due| millis(due.saturating_sub(clock))),
-                stop: of_key.stop.as_ref().map(KeyStop::from),
+                stop: named.stop.as_ref().map(KeyStop::from),
             }
         };
         Self {
             pipeline: pipeline.to_owned(),
-            keys: keys.iter().take(limit).map(line).collect(),
-            left_off: keys.len().saturating_sub(limit),
+            keys: keys.into_iter().map(line).collect(),
+            left_off: page.left_off,
             is_masked: redactor.hides_names(),
         }
     }

@@ -233,7 +233,7 @@ impl KeyReport {
                 .take(max_held)
                 .map(|(place, held)| HeldReport::of(order, of_key, (*place, held), clock))
                 .collect(),
-            held_count: of_key.held.len(),
+            held_count: of_key.held_count(),
             tenant: of_key.tenant.clone(),
             unreadable: of_key
                 .unreadable

@@ -285,7 +285,7 @@ impl<'a> LiveWorkers<'a> {
                 .find(|known| known.as_str() == by);
             let why = match known {
                 Some(BlockedBy::Held) if pipeline.policy.order.is_strict() => {
-                    "held and deferred records have reached their memory limit, so the source is paused"
+                    "stopped keys and waiting records have reached their memory limit, so the source is paused"
                         .to_owned()
                 }
                 Some(known) => describe(known),
@@ -393,7 +393,7 @@ fn describe(by: BlockedBy) -> String {
         BlockedBy::Partitions => "the source has more partitions than redrive's own topics",
         BlockedBy::Broker => "a worker reaches no broker",
         BlockedBy::MemberName => "another process holds their worker's group member name",
-        BlockedBy::Held => "held-record limit reached",
+        BlockedBy::Held => "too many blocked keys or held records, so the source is paused",
         BlockedBy::StateUnusable => "their state is unusable",
         BlockedBy::Registry => "they wait for schemas",
     };

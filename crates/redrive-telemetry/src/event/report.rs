@@ -214,7 +214,7 @@ fn held_limit_reached(t: &Telemetry, partition: Partition, now: Monotonic) {
             worker = t.worker,
             %partition,
             hint = "redrive versions ls --held",
-            "held-record limit reached; pausing the source partition"
+            "too many blocked keys or held records; pausing the source partition"
         );
     }
 }

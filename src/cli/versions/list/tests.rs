@@ -4,15 +4,16 @@ use super::*;
 use redrive_core::config::policy::First;
 use redrive_ops::keys::collect::{KeySelection, StateCollector};
 use redrive_ops::keys::fixture::{AT, Log, counting, without_mask};
+use redrive_ops::keys::tally::KeyTally;
 
 fn list(log: &Log, limit: usize) -> HeldKeyList {
-    let mut gathered = StateCollector::new(KeySelection::Held);
-    log.read(|logged| gathered.take(logged));
+    let mut tally = KeyTally::default();
+    log.read(|logged| tally.take(logged));
     HeldKeyList::of(
         "payments",
         &counting(First::Any),
-        &gathered,
-        limit,
+        &tally.into_page(limit),
+        &StateCollector::new(KeySelection::Keys(Default::default())),
         &without_mask(),
     )
 }

@@ -60,13 +60,13 @@ pub enum Report {
         /// The number of records.
         count: usize,
     },
-    /// The held-record limit is reached. The task's source partition is paused until records are
-    /// released.
+    /// Blocked keys or held records are at their limit. The task's source partition is paused
+    /// until keys continue.
     HeldLimitReached {
         /// The task's partition.
         partition: Partition,
     },
-    /// The task is below the held-record limit again.
+    /// The task is below that limit again.
     HeldLimitCleared {
         /// The task's partition.
         partition: Partition,

@@ -220,8 +220,11 @@ fn records_beyond_a_held_limit_are_deferred_and_other_keys_continue() {
 fn the_source_pauses_at_a_held_limit_if_no_more_records_can_be_deferred() {
     let mut policy = parking();
     policy.order.held.per_key = 2;
-    policy.memory_bytes = Some(1);
+    policy.memory_bytes = Some(1 << 20);
     let mut fixture = GuardFixture::new(policy);
+    // Another task fills the list of deferred records, and leaves room for keys.
+    let memory = &mut fixture.worker.engine.shared.memory;
+    memory.resize_deferred(0, 3 << 19);
     arrive(&mut fixture, 3, |_| fails(Class::Transient));
     fixture.fetch(Lane::Source, record(3, "k"));
     fixture.run(echo_offset);
@@ -413,10 +416,11 @@ fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
     for leaves in [Input::Revoked, Input::Lost] {
         let mut fixture = GuardFixture::new(without_deferral());
         arrive(&mut fixture, 4, |_| fails(Class::Transient));
-        fixture.policy.order.held.per_worker = 3;
+        // Each task holds three.
+        fixture.policy.order.held.per_worker = 4;
         fixture.reassign();
         let partition = Partition(1);
-        let found = GuardFixture::new(fixture.policy.clone()).restored();
+        let found = fixture.restored();
         fixture.worker.handle(Input::Assigned(vec![partition]));
         fixture.worker.handle(Input::Restored(RestoredTask {
             partition,

@@ -192,14 +192,14 @@ fn a_hole_of_another_key_does_not_put_a_replay_behind_a_later_deferred_record() 
 
 #[test]
 fn a_full_deferred_list_does_not_pause_the_source_before_the_record_that_a_replay_waits_for() {
-    // With a held record, the task is at the limit of held records too.
+    // With a long stopped key, the task is at the limit of the memory for keys too.
     for stopped in [0, 2] {
         let mut fixture = with_tenants(Policy {
-            memory_bytes: Some(1 << 20),
+            memory_bytes: Some(1 << 16),
             ..strict()
         });
         for offset in 0..stopped {
-            fixture.fetch(Lane::Source, record(offset, "stopped"));
+            fixture.fetch(Lane::Source, record(offset, &"s".repeat(8_000)));
             fixture.run(|_| fails(Class::Permanent));
         }
         reassign_with_hole(&mut fixture);

@@ -282,16 +282,24 @@ fn a_record_that_is_read_again_does_not_take_the_place_of_its_retry() {
 }
 
 #[test]
-fn the_source_pauses_at_the_limit_of_the_deferred_list_and_resumes_with_the_key() {
+fn the_source_pauses_when_one_key_holds_too_much_and_resumes_with_the_key() {
     let mut policy = strict();
     policy.memory_bytes = Some(2_048);
     let mut fixture = GuardFixture::new(policy);
-    arrive(&mut fixture, 14, |_| fails(Class::Permanent));
-    assert_eq!(fixture.held().len(), 12);
-    assert_eq!(fixture.reports, [Report::HeldLimitReached { partition: P }]);
+    while !task(&mut fixture.worker).is_at_held_limit() {
+        assert!(fixture.held().len() < 50, "the source never pauses");
+        arrive(&mut fixture, 1, |_| fails(Class::Permanent));
+    }
+    let end = fixture.offsets[&Lane::Source].0;
+    arrive(&mut fixture, 1, echo_offset);
+    assert_eq!(fixture.held(), Vec::from_iter(0..end - 1));
+    assert_eq!(
+        fixture.reports.last(),
+        Some(&Report::HeldLimitReached { partition: P })
+    );
     close_first_case(&mut fixture);
     fixture.run(echo_offset);
-    assert_eq!(fixture.effects(), Vec::from_iter(1..14));
+    assert_eq!(fixture.effects(), Vec::from_iter(1..=end));
 }
 
 #[test]

@@ -419,6 +419,11 @@ impl HeldRecords {
         self.keys.change(key, |state| state.is_stopped = is_stopped);
     }
 
+    /// Lets keys that only wait take this much more memory, which makes them faster to use.
+    pub(crate) fn set_slack(&mut self, bytes: usize) {
+        self.keys.set_slack(bytes);
+    }
+
     /// About how much memory the keys and the index of their records take, without the cache.
     pub(crate) fn bytes(&self) -> usize {
         let listed = self.outdated.len() + self.lost_retries.len() + self.reload.wanted.len();

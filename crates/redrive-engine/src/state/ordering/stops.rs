@@ -150,3 +150,45 @@ fn list(oldest: &mut BTreeSet<(Timestamp, KeyHash)>, stop: (Timestamp, KeyHash))
         oldest.pop_last();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use redrive_core::state::guard::KeyHasher;
+
+    use super::*;
+
+    fn key(number: i64) -> KeyHash {
+        KeyHasher::new(1).hash(&number.to_be_bytes())
+    }
+
+    fn stop(stops: &mut Stops, number: i64) {
+        let stop = Stop {
+            case: format!("orders/0/{number}#1").parse().unwrap(),
+            since: Timestamp::from_millis(number),
+        };
+        stops.set(key(number), Some((Bytes::new(), stop)));
+    }
+
+    #[test]
+    fn the_oldest_stops_are_found_after_all_listed_ones_have_ended() {
+        let oldest = |stops: &mut Stops| {
+            Vec::from_iter(
+                stops
+                    .oldest()
+                    .iter()
+                    .map(|(.., stop)| stop.since.as_millis()),
+            )
+        };
+        let mut stops = Stops::default();
+        (0..300).for_each(|number| stop(&mut stops, number * 7 % 300));
+        assert_eq!(oldest(&mut stops), Vec::from_iter(0..10));
+        (0..150).for_each(|number| stops.set(key(number), None));
+        (300..320).for_each(|number| stop(&mut stops, number));
+        assert_eq!(oldest(&mut stops), Vec::from_iter(150..160));
+        let key_of = |case: &str| stops.key_of(&case.parse().unwrap());
+        assert_eq!(
+            (key_of("orders/0/149#1"), key_of("orders/0/150#1")),
+            (None, Some(key(150)))
+        );
+    }
+}

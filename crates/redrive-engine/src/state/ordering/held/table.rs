@@ -2,6 +2,9 @@
 //!
 //! An outage can block a million keys, of which nearly all only wait. Such a key is packed into some
 //! tens of bytes. A key with uncommitted changes, or with many records, is an ordinary struct.
+//!
+//! Each use of a packed key unpacks it. So while memory is ample, the keys that have changed last stay
+//! unpacked too.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +30,10 @@ pub(super) struct KeyTable {
     packed: CompactMap<KeyHash, KeyState>,
     unpacked: HashMap<KeyHash, Box<KeyState>, FixedState>,
     unpacked_bytes: usize,
+    /// By how much `unpacked_bytes` may rise before all keys are packed that can be.
+    slack: usize,
+    /// Its lowest value since that was last done.
+    least_unpacked_bytes: usize,
     records: usize,
     records_behind_stops: usize,
     /// Keys at their limit of held records. Records that are already in the window are still held.
@@ -84,7 +91,7 @@ impl KeyTable {
         } else {
             self.full.remove(&key);
         }
-        if !state.is_empty() && can_pack(&state) {
+        if self.slack == 0 && !state.is_empty() && can_pack(&state) {
             self.packed.insert(&key, &state);
             return result;
         }
@@ -95,7 +102,25 @@ impl KeyTable {
             self.unpacked_bytes += unpacked_bytes(&state);
             self.unpacked.insert(key, state);
         }
+        self.least_unpacked_bytes = self.least_unpacked_bytes.min(self.unpacked_bytes);
+        if self.slack > 0 && self.unpacked_bytes - self.least_unpacked_bytes > self.slack {
+            self.pack_all();
+        }
         result
+    }
+
+    pub(super) fn set_slack(&mut self, bytes: usize) {
+        if std::mem::replace(&mut self.slack, bytes) > bytes {
+            self.pack_all();
+        }
+    }
+
+    fn pack_all(&mut self) {
+        for (key, state) in self.unpacked.extract_if(|_, state| can_pack(state)) {
+            self.unpacked_bytes -= unpacked_bytes(&state);
+            self.packed.insert(&key, &state);
+        }
+        self.least_unpacked_bytes = self.unpacked_bytes;
     }
 
     pub(super) const fn records(&self) -> usize {
@@ -123,7 +148,12 @@ impl Pack for KeyState {
         } else {
             &[]
         };
-        to.put(&self.committed).put(name).put(&self.is_stopped);
+        let has_blockers = !self.committed.is_empty();
+        to.put(&has_blockers);
+        if has_blockers {
+            to.put(&self.committed).put(name);
+        }
+        to.put(&self.is_stopped);
         to.put(&self.records.len());
         for (position, record) in &self.records {
             if let HeldBytes::At { offset, weight } = &record.body {
@@ -138,8 +168,8 @@ impl Pack for KeyState {
 
 impl Unpack for KeyState {
     fn unpack(from: &mut Reader<'_>) -> Option<Self> {
-        let committed: Blockers = from.take()?;
-        let name: Bytes = from.take()?;
+        let blockers: Option<(Blockers, Bytes)> = from.take()?;
+        let (committed, name) = blockers.unwrap_or_default();
         let is_stopped = from.take()?;
         let mut records = BTreeMap::new();
         for _ in 0..from.take::<usize>()? {

@@ -1,0 +1,283 @@
+//! Finds the keys that have waited longest, in a state topic that can have millions.
+//!
+//! Any entry may be deleted later in the topic, so the oldest are known only at its end. Until then, an
+//! entry takes about 25 bytes: a hash of its key, and its time. The oldest keys mostly come first, so the
+//! names of the first ones are kept. The topic is read again only if the page lacks one.
+
+use std::collections::{BTreeMap, BinaryHeap};
+use std::time::Duration;
+
+use redrive_core::record::position::Partition;
+use redrive_core::state::compact::CompactMap;
+use redrive_core::state::{Blockers, StateEntry, Stop, TaskClock};
+use redrive_core::time::Timestamp;
+use redrive_kafka::operator::state_log::StateRecord;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::collect::key_of;
+use super::key_format::KeyTopics;
+use super::report::millis;
+
+/// Twenty times the largest page of the API, in about 2 MB.
+const MOST_NAMES: usize = 10_000;
+
+const STOP: Slot = (0, 0);
+const BLOCKERS: Slot = (1, 0);
+const HELD: u32 = 2;
+
+/// The hash of a key and its task. Two keys with one hash would share a row.
+type KeyId = u64;
+/// The kind of an entry, and the position of a held record.
+type Slot = (u32, i64);
+
+/// The first reading of the topic.
+#[derive(Debug, Default)]
+pub struct KeyTally {
+    topics: KeyTopics,
+    /// Since when each entry waits, and its number of retries or the due time of its gap.
+    entries: CompactMap<(KeyId, Slot), (Timestamp, u64)>,
+    names: BTreeMap<KeyId, NamedKey>,
+    clocks: BTreeMap<Partition, Duration>,
+}
+
+/// The keys that have waited longest.
+#[derive(Debug)]
+pub struct KeyPage {
+    pub(super) rows: BTreeMap<KeyId, (KeyTotals, Option<NamedKey>)>,
+    pub(super) left_off: usize,
+    /// Each task's last recorded processing time.
+    pub(super) clocks: BTreeMap<Partition, Duration>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct NamedKey {
+    pub(super) key: Vec<u8>,
+    pub(super) partition: Partition,
+    pub(super) stop: Option<Stop>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct KeyTotals {
+    /// When the key stopped, or the oldest of its records began to be held or to wait.
+    pub(super) since: Timestamp,
+    pub(super) held: usize,
+    pub(super) waiting: u64,
+    /// When its first gap can time out, on the task's clock.
+    pub(super) due: Option<Duration>,
+    is_stopped: bool,
+}
+
+impl KeyTally {
+    pub(super) fn of_topics(topics: KeyTopics) -> Self {
+        Self {
+            topics,
+            ..Self::default()
+        }
+    }
+
+    /// Applies one state topic record.
+    pub fn take(&mut self, logged: &StateRecord<'_>) {
+        let Ok(entry) = StateEntry::read(logged.key, logged.value) else {
+            return;
+        };
+        if let StateEntry::Clock(clock) = entry {
+            let clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock);
+            self.clocks.insert(logged.partition, clock);
+            return;
+        }
+        let Some((key, slot, value)) = wait_in(&entry, logged.at) else {
+            return;
+        };
+        if !self.topics.includes(key) {
+            return;
+        }
+        let id = id_of(key, logged.partition);
+        self.entries.set(&(id, slot), value.as_ref());
+        let is_named = self.names.contains_key(&id);
+        if value.is_some() && !is_named && self.names.len() < MOST_NAMES {
+            self.names.insert(id, NamedKey::new(key, logged.partition));
+        }
+        if let Some(named) = self.names.get_mut(&id) {
+            named.take(&entry);
+        }
+        if value.is_none() && is_named {
+            let next = self.entries.iter_from(&(id, STOP)).next();
+            if next.is_none_or(|((of, _), _)| of != id) {
+                self.names.remove(&id);
+            }
+        }
+    }
+
+    pub fn into_page(self, limit: usize) -> KeyPage {
+        let mut oldest = BinaryHeap::new();
+        let mut left_off = 0;
+        let mut entries = self.entries.into_entries().peekable();
+        while let Some(((id, slot), value)) = entries.next() {
+            let mut totals = KeyTotals {
+                since: value.0,
+                held: 0,
+                waiting: 0,
+                due: None,
+                is_stopped: false,
+            };
+            totals.add(slot, value);
+            while let Some(((_, slot), value)) = entries.next_if(|((of, _), _)| *of == id) {
+                totals.add(slot, value);
+            }
+            // One transaction gives thousands of keys the same time. Those with names go first.
+            let name = self
+                .names
+                .get(&id)
+                .map(|named| (&named.key, named.partition));
+            oldest.push((totals.since, name.is_none(), name, id, totals));
+            if oldest.len() > limit {
+                oldest.pop();
+                left_off += 1;
+            }
+        }
+        let rows = oldest
+            .into_iter()
+            .map(|(.., id, totals)| (id, (totals, self.names.get(&id).cloned())));
+        KeyPage {
+            rows: rows.collect(),
+            left_off,
+            clocks: self.clocks,
+        }
+    }
+}
+
+impl KeyPage {
+    /// Whether it has every name and stop. If not, it must [take](Self::take) the topic again.
+    pub fn is_complete(&self) -> bool {
+        self.rows.values().all(|(totals, named)| {
+            named
+                .as_ref()
+                .is_some_and(|named| named.stop.is_some() == totals.is_stopped)
+        })
+    }
+
+    pub fn take(&mut self, logged: &StateRecord<'_>) {
+        let entry = StateEntry::read(logged.key, logged.value);
+        if let (Some(key), Ok(entry)) = (key_of(&entry), &entry)
+            && let Some((_, named)) = self.rows.get_mut(&id_of(key, logged.partition))
+        {
+            named
+                .get_or_insert_with(|| NamedKey::new(key, logged.partition))
+                .take(entry);
+        }
+    }
+
+    /// A key whose entries were compacted between the two readings is left out.
+    pub(super) fn named(&self) -> impl Iterator<Item = (&NamedKey, &KeyTotals)> {
+        self.rows
+            .values()
+            .filter_map(|(totals, named)| Some((named.as_ref()?, totals)))
+    }
+}
+
+impl NamedKey {
+    fn new(key: &[u8], partition: Partition) -> Self {
+        Self {
+            key: key.to_vec(),
+            partition,
+            stop: None,
+        }
+    }
+
+    fn take(&mut self, entry: &StateEntry<'_>) {
+        if let StateEntry::Stop { stop, .. } = entry {
+            self.stop.clone_from(stop);
+        }
+    }
+}
+
+impl KeyTotals {
+    fn add(&mut self, slot: Slot, (since, number): (Timestamp, u64)) {
+        self.since = self.since.min(since);
+        match slot {
+            STOP => self.is_stopped = true,
+            BLOCKERS => self.waiting = number,
+            _ => {
+                self.held += 1;
+                let due = Duration::from_millis(number);
+                self.due = Some(self.due.map_or(due, |first| first.min(due)));
+            }
+        }
+    }
+}
+
+/// The key of an entry that can make it wait, and the entry's place and value in the tally.
+type Wait<'a> = (&'a [u8], Slot, Option<(Timestamp, u64)>);
+
+fn wait_in<'a>(entry: &StateEntry<'a>, at: Timestamp) -> Option<Wait<'a>> {
+    if let StateEntry::Held {
+        key,
+        position,
+        held,
+    } = entry
+    {
+        return Some((
+            *key,
+            (HELD, *position),
+            held.map(|held| (at, millis(held.due))),
+        ));
+    }
+    if let StateEntry::Stop { key, stop } = entry {
+        return Some((*key, STOP, stop.as_ref().map(|stop| (stop.since, 0))));
+    }
+    let StateEntry::Blockers { key, blockers } = entry else {
+        return None;
+    };
+    let in_tiers = blockers.as_ref().filter(|blockers| blockers.in_tiers());
+    Some((
+        *key,
+        BLOCKERS,
+        in_tiers.map(|blockers| (at, count_in_tiers(blockers))),
+    ))
+}
+
+fn count_in_tiers(blockers: &Blockers) -> u64 {
+    let aside = blockers.aside.iter().map(|run| run.size_hint().0);
+    let count = aside.fold(blockers.waiting.len(), usize::saturating_add);
+    u64::try_from(count).unwrap_or(u64::MAX)
+}
+
+fn id_of(key: &[u8], partition: Partition) -> KeyId {
+    xxh3_64_with_seed(key, partition.0.cast_unsigned().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::fixture::Log;
+
+    #[test]
+    fn a_page_of_keys_whose_names_were_not_kept_gets_them_from_a_second_reading() {
+        let early = || (0..MOST_NAMES).map(|number| number.to_string());
+        let log = early()
+            .fold(Log::default(), |log, key| {
+                log.stopped(0, &key, "orders/0/1#1")
+            })
+            .stopped(0, "late", "orders/0/2#1")
+            .blocked(1, "later", &[4], None);
+        let log = early()
+            .fold(log, |log, key| log.stopped(0, &key, ""))
+            .held(0, "late", 0, 0);
+        let mut tally = KeyTally::default();
+        log.read(|logged| tally.take(logged));
+        assert_eq!(tally.names.len(), 1);
+
+        let mut page = tally.into_page(1);
+        assert!(!page.is_complete());
+        log.read(|logged| page.take(logged));
+        let (named, totals) = page.named().next().unwrap();
+        assert_eq!(
+            (named.key.as_slice(), totals.held, page.left_off),
+            (&b"late"[..], 1, 1)
+        );
+        assert_eq!(
+            named.stop.as_ref().unwrap().case.to_string(),
+            "orders/0/2#1"
+        );
+    }
+}
