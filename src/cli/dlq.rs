@@ -15,6 +15,7 @@ pub(super) mod change;
 mod import;
 mod jobs;
 pub(super) mod list;
+mod overtaken;
 pub(super) mod replay;
 pub(super) mod show;
 
@@ -32,8 +33,8 @@ enum DlqCommand {
     /// List dead letters, newest first. Default: open cases, from the last 24 hours if no filter is
     /// given
     Ls(list::ListArgs),
-    /// Count unresolved dead letters by state, class, reason, last failure, detail, tenant, source
-    /// topic, origin and schema ID
+    /// Count unresolved dead letters by state, overtaking, class, reason, last failure, detail,
+    /// tenant, source topic, origin and schema ID
     Groups(list::GroupsArgs),
     /// Show a case with its record and history
     Show(show::ShowArgs),

@@ -84,6 +84,7 @@ struct WithdrawArgs {
     mut_arg("cases", |names| names.value_name("RECORD").help("Specific records, e.g. retry.10m/3/17. A pipeline name selects the pipeline")),
     mut_arg("group", |flag| flag.hide(true)),
     mut_arg("state", |flag| flag.hide(true)),
+    mut_arg("overtaken", |flag| flag.hide(true)),
     mut_arg("owner", |flag| flag.hide(true)),
     mut_arg("replayed_by", |flag| flag.hide(true))
 )]

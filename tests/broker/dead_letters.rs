@@ -5,6 +5,7 @@ mod console;
 mod fidelity;
 pub(crate) mod incident;
 mod offsets;
+mod overtaken;
 mod partial_rows;
 mod pending;
 mod random_kills;

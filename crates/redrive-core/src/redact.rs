@@ -35,12 +35,13 @@ const FROM_THE_RECORD: [HeaderName; 4] = [
 ];
 
 /// The conditions of a filter that hold no record data. Every other condition is masked.
-const HARMLESS_CONDITIONS: [&str; 14] = [
+const HARMLESS_CONDITIONS: [&str; 15] = [
     "attempts",
     "class",
     "group",
     "lane",
     "origin",
+    "overtaken",
     "owner",
     "reason",
     "records",
@@ -278,6 +279,7 @@ impl Redactor {
     pub fn argument(&self, name: &str, value: &str) -> Redacted {
         match (name, self.condition(name, value)) {
             ("cases", case) => case,
+            ("overtaken", _) => Redacted(format!("--{name}")),
             (_, value) => Redacted(format!("--{name}={value}")),
         }
     }

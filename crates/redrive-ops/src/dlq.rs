@@ -20,5 +20,6 @@ pub mod replay;
 pub mod select;
 mod source_record;
 pub(crate) mod stored_origin;
+pub mod tails;
 pub(crate) mod versions;
 pub mod view;

@@ -11,6 +11,10 @@ pub enum DlqError {
     /// The request is valid but not allowed.
     #[error("{0}")]
     Refused(String),
+    /// A replay is refused, and some of its records are overtaken. The caller can offer to send or
+    /// close them.
+    #[error("{0}")]
+    Overtaken(String),
     /// The selection differs from that of the preview.
     #[error("{0}")]
     SelectionChanged(String),

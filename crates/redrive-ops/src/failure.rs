@@ -33,9 +33,10 @@ impl From<&DlqError> for FailureKind {
     fn from(error: &DlqError) -> Self {
         match error {
             DlqError::Input(_) | DlqError::LaterVersions(_) => Self::InvalidInput,
-            DlqError::Refused(_) | DlqError::SelectionChanged(_) | DlqError::NotFound(_) => {
-                Self::NeedsOperator
-            }
+            DlqError::Refused(_)
+            | DlqError::Overtaken(_)
+            | DlqError::SelectionChanged(_)
+            | DlqError::NotFound(_) => Self::NeedsOperator,
             DlqError::Kafka(error) => error.into(),
         }
     }

@@ -274,9 +274,9 @@ impl<'a> PendingRecords<'a> {
     ) -> Result<(), DlqError> {
         let PendingSelection { terms, lane } = selection;
         let of_case = [&terms.state, &terms.owner, &terms.replayed_by];
-        if !terms.group.is_empty() || of_case.iter().any(|term| term.is_some()) {
+        if !terms.group.is_empty() || terms.overtaken || of_case.iter().any(|term| term.is_some()) {
             return Err(DlqError::Input(
-                "a waiting record has no case\nhint: leave out --group, --state, --owner and --replayed-by"
+                "a waiting record has no case\nhint: leave out --group, --state, --overtaken, --owner and --replayed-by"
                     .to_owned(),
             ));
         }

@@ -9,12 +9,13 @@ use clap::Subcommand;
 
 use crate::cli::args::ActorArgs;
 use crate::cli::context::{DlqContext, counts, pipeline_name, time};
+use crate::cli::dlq::overtaken::print_ways_on;
 use crate::cli::fields::Fields;
 use crate::cli::output::{enclosed, failure_if, prefixed};
 use crate::cli::table::{self, row};
 use redrive_core::record::replay::ReplayId;
 use redrive_ops::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
-use redrive_ops::dlq::replay::plan::describe_skip_reason;
+use redrive_ops::dlq::replay::left_out::describe_skip_reason;
 use redrive_ops::error::DlqError;
 
 #[derive(Debug, Subcommand)]
@@ -174,6 +175,9 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
         fields.add("expected", format!("{expect}: met"));
     }
     fields.print(out)?;
+    if state.has_ended() && job.overtaken() > 0 {
+        print_ways_on(&job.order, context, out)?;
+    }
     let next = match state {
         JobState::Interrupted => format!("dlq replay --replay-id {id} --yes"),
         JobState::Paused => format!("dlq jobs resume {id}"),

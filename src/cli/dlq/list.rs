@@ -1,6 +1,6 @@
 //! `redrive dlq ls`, `groups` and `export`.
 
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
@@ -22,6 +22,7 @@ use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::group::{Group, GroupKind};
 use redrive_ops::dlq::record_reader::RecordReader;
 use redrive_ops::dlq::select::{CaseReader, DlqSource, Page};
+use redrive_ops::dlq::tails::Overtaken;
 use redrive_ops::dlq::view::DeadLetterView;
 
 /// Selects the topic to read dead letters from.
@@ -177,6 +178,15 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         let head = record_head(&["CASE", "AGE", "STATE"], redaction, context);
         let rows = lines.iter().map(|line| listed(line, redaction, context));
         table::print_with_head(out, head, rows)?;
+        let has = |value| lines.iter().any(|line| line.overtaken == Some(value));
+        for (value, label) in [
+            (Overtaken::UnlessTogether, "overtaken if alone"),
+            (Overtaken::Unknown, "maybe overtaken"),
+        ] {
+            if has(value) {
+                writeln!(out, "{label}: {}", value.explanation())?;
+            }
+        }
     }
     let rest = match (more, unread) {
         (0, 0) => None,
@@ -206,10 +216,16 @@ fn listed(line: &DeadLetterView, redaction: Redaction, context: &DlqContext) -> 
     } else {
         ""
     };
+    let overtaken = match line.overtaken {
+        Some(Overtaken::Yes) => " (overtaken)",
+        Some(Overtaken::UnlessTogether) => " (overtaken if alone)",
+        Some(Overtaken::Unknown) => " (maybe overtaken)",
+        None => "",
+    };
     let case = vec![
         line.case.clone(),
         context.age(line.at),
-        format!("{}{owner}{lost}", line.state),
+        format!("{}{owner}{lost}{overtaken}", line.state),
     ];
     [case, record_cells(line, redaction, context)].concat()
 }
@@ -318,6 +334,9 @@ pub(super) fn groups(
         if all.len() > *limit {
             writeln!(out, "{} smaller groups", all.len() - limit)?;
         }
+        if kind == GroupKind::Overtaken.as_str() {
+            explain_overtaken(all, out)?;
+        }
     }
     let largest = groups.by.get("detail").and_then(|all| all.first());
     if let Some(id) = largest.and_then(|group| group.id.as_ref()) {
@@ -337,6 +356,19 @@ pub(super) fn groups(
         None => context.next(out, "dlq groups --state any", &[])?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn explain_overtaken(groups: &[Group], out: &mut dyn Write) -> io::Result<()> {
+    for value in [
+        Overtaken::Yes,
+        Overtaken::UnlessTogether,
+        Overtaken::Unknown,
+    ] {
+        if groups.iter().any(|group| group.name == value.as_str()) {
+            writeln!(out, "{}: {}", value.as_str(), value.explanation())?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn export(

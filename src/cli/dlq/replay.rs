@@ -19,6 +19,7 @@ use crate::cli::args::ActorArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::{DlqContext, counts, pipeline_name};
 use crate::cli::dlq::jobs;
+use crate::cli::dlq::overtaken::{print_ways_on, with_ways_on};
 use crate::cli::fields::Fields;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::reports;
@@ -223,7 +224,8 @@ impl JobArgs {
             );
             return Err(AuditLog::new(client).refuse(&action, &why).into());
         }
-        let runner = Replayer::new(client).begin(&id, &order, actor)?;
+        let runner = Replayer::new(client).begin(&id, &order, actor);
+        let runner = runner.map_err(|error| with_ways_on(error, &order, context))?;
         context.warn();
         let Job { planned, sent, .. } = runner.job();
         print_stderr(format_args!(
@@ -281,14 +283,9 @@ impl JobArgs {
             if order.kind == ReplayMode::Resend
                 && !context.client.pipeline().policy.order.is_guarded()
             {
-                let cause = if context.client.pipeline().policy.order.is_strict() {
-                    "`strict` drops nothing"
-                } else {
-                    "the pipeline has no guard"
-                };
                 writeln!(
                     out,
-                    "{cause}: every record is handled again, even if it already succeeded"
+                    "every record that is sent is handled again, even if it already succeeded"
                 )?;
             }
             if preview.new_keys_at_most > 0 {
@@ -304,8 +301,13 @@ impl JobArgs {
                 )?;
             }
         }
-        if let Some(why) = preview.refusal {
-            return Err(DlqError::Refused(why).into());
+        match (preview.overtaken(), preview.refusal) {
+            (0, Some(why)) => return Err(DlqError::Refused(why).into()),
+            (_, Some(why)) => {
+                return Err(with_ways_on(DlqError::Overtaken(why), order, context).into());
+            }
+            (1.., None) if !context.is_json() => print_ways_on(order, context, out)?,
+            (_, None) => {}
         }
         let ticket = if actor.ticket.is_none() {
             "--ticket TICKET "

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::slice;
 
 use anyhow::Result;
 
@@ -18,6 +19,7 @@ use redrive_core::text::count::counted;
 use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::CaseReader;
+use redrive_ops::dlq::tails::Overtaken;
 use redrive_ops::dlq::view::DeadLetterView;
 
 #[derive(Debug, clap::Args)]
@@ -61,8 +63,15 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         case_fields(&details, redaction).print(out)?;
         writeln!(out)?;
         print_timeline(out, &details.timeline)?;
+        let overtaken = details.letter.as_ref().and_then(|line| line.overtaken);
+        if overtaken == Some(Overtaken::Yes) {
+            let close = "dlq close --as stale --note overtaken";
+            let close = context.command(close, slice::from_ref(&details.case));
+            writeln!(out, "if it is a state, close its case: {close}")?;
+            writeln!(out, "if it is an event, send it anyway:")?;
+        }
         let (command, argument) = next_command(details, args.dlq_source.foreign());
-        context.next(out, command, argument.as_slice())?;
+        context.next(out, &command, argument.as_slice())?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -92,6 +101,18 @@ fn case_fields(details: &CaseDetails, redaction: Redaction) -> Fields {
     let Some(letter) = &details.letter else {
         return fields;
     };
+    if let Some(overtaken) = letter.overtaken {
+        let text = format!("{}: {}", overtaken.as_str(), overtaken.explanation());
+        fields.add("overtaken", text);
+    }
+    if letter.max_replays_reached {
+        let text = "it has reached `max-replays`; replay it with --ignore-max-replays, or close it";
+        fields.add("limit", text);
+    }
+    if letter.needs_verified && matches!(letter.state.as_str(), "open" | "claimed") {
+        let text = "the handler may already have processed it; --verified confirms that it has not";
+        fields.add("in doubt", text);
+    }
     let applied = details
         .applied_version
         .map(|version| format!("; {version} is applied now"));
@@ -113,10 +134,10 @@ fn case_fields(details: &CaseDetails, redaction: Redaction) -> Fields {
 }
 
 /// The command to suggest, and its argument. `topic` is that of another system.
-fn next_command(details: CaseDetails, topic: Option<&str>) -> (&'static str, Option<String>) {
+fn next_command(details: CaseDetails, topic: Option<&str>) -> (String, Option<String>) {
     let case = details.case;
     let letter = details.letter.as_ref();
-    match (
+    let (command, argument) = match (
         topic,
         letter.map(|line| (line.state.as_str(), &line.replay_id)),
     ) {
@@ -124,9 +145,22 @@ fn next_command(details: CaseDetails, topic: Option<&str>) -> (&'static str, Opt
         (None, _) if details.state == "evidence-lost" => {
             ("dlq close --as failed --note NOTE", Some(case))
         }
-        // It fails again unless the earlier dead letters of its key are replayed too.
         (None, Some(("open" | "claimed", _)))
-            if letter.is_some_and(|line| line.full_reason() == PARTIAL_ROW) =>
+            if letter
+                .is_some_and(|line| line.full_reason() == Reason::BadHeaderName.to_string()) =>
+        {
+            if details.allows_edit {
+                ("dlq edit --value FILE", Some(case))
+            } else {
+                ("dlq close --as failed --note NOTE", Some(case))
+            }
+        }
+        // It needs the other dead letters of its key.
+        (None, Some(("open" | "claimed", _)))
+            if letter.is_some_and(|line| {
+                line.full_reason() == PARTIAL_ROW
+                    || line.overtaken == Some(Overtaken::UnlessTogether)
+            }) =>
         {
             ("dlq replay --key KEY", None)
         }
@@ -147,7 +181,22 @@ fn next_command(details: CaseDetails, topic: Option<&str>) -> (&'static str, Opt
         }
         (None, Some((_, Some(replay)))) => ("dlq jobs show", Some(replay.clone())),
         (None, _) => ("dlq groups", None),
-    }
+    };
+    let is_replay = command.starts_with("dlq replay") || command.starts_with("dlq edit");
+    let flags = letter.filter(|_| is_replay).map(replay_flags);
+    (format!("{command}{}", flags.unwrap_or_default()), argument)
+}
+
+/// The flags without which a replay of the case would be refused.
+fn replay_flags(line: &DeadLetterView) -> String {
+    let flags = [
+        (line.overtaken == Some(Overtaken::Yes), " --send-overtaken"),
+        (line.max_replays_reached, " --ignore-max-replays"),
+        (line.history_lost, " --ignore-lost-history"),
+        (line.needs_verified, " --verified"),
+    ];
+    let needed = flags.into_iter().filter(|(is_needed, _)| *is_needed);
+    needed.map(|(_, flag)| flag).collect()
 }
 
 /// The decoded key, if there is one.

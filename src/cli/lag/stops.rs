@@ -50,8 +50,13 @@ pub(in crate::cli) fn lines(lag: &PipelineLag) -> Vec<String> {
     };
     let line = |stop: &StoppedKey| {
         let key = stop.key.as_ref().map(|key| format!("`{key}`"));
+        let limit = if stop.max_replays_reached {
+            "; if it has reached `max-replays`, replay it with --ignore-max-replays, or close it"
+        } else {
+            ""
+        };
         format!(
-            "{} for {} by case {}, with {} behind it",
+            "{} for {} by case {}, with {} behind it{limit}",
             key.as_deref().unwrap_or("a key"),
             span(stop.age_seconds),
             stop.case,
@@ -79,6 +84,7 @@ mod tests {
             since: 0,
             age_seconds: 120.0,
             waiting: 1,
+            max_replays_reached: false,
         };
         let lag = PipelineLag {
             stopped_keys: Some(StoppedKeys {

@@ -74,7 +74,7 @@ fn every_vector_is_unchanged_after_export_import_and_replay() {
     // No client can send a header name that is not UTF-8. That record stays a dead letter with a
     // reference to its source.
     assert_eq!(
-        importer.json(0, "dlq replay --all --ticket OPS-1 --yes")["left_out"],
+        importer.json(0, "dlq replay --all --send-overtaken --ticket OPS-1 --yes")["left_out"],
         json!({ "bad-header-name": 1 })
     );
     let outputs = importer.fixture.outputs();
@@ -143,7 +143,7 @@ fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
         assert_eq!(incident.json(0, "dlq ls")["reason"], expect["reason"]);
         incident.run(
             0,
-            "dlq replay --all --verified --ticket OPS-1 --expect recovered=1 --yes",
+            "dlq replay --all --verified --send-overtaken --ticket OPS-1 --expect recovered=1 --yes",
         );
         let output = incident.fixture.outputs().remove(0);
         let own = expect["own_headers"].as_array().unwrap().iter();

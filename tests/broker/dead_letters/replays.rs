@@ -317,10 +317,7 @@ fn a_source_range_is_resent_only_to_this_pipeline() {
     );
     assert_contains(
         &incident.run(0, "resend --since 1h --until 0s"),
-        &[
-            "20 to ",
-            "can overwrite newer data: the pipeline has no guard",
-        ],
+        &["20 to ", "is handled again"],
     );
 
     incident.set_failures(|value| (value == "order-6").then_some(Class::Permanent));
@@ -445,7 +442,7 @@ fn a_referenced_payload_is_fetched_from_the_source_until_retention_deletes_it() 
     kafka.delete_before(&large, 0, 1);
     incident.set_failures(NONE_FAILS);
     assert_eq!(
-        incident.json(0, "dlq replay --all")["left_out"],
+        incident.json(0, "dlq replay --all --send-overtaken")["left_out"],
         json!({ "evidence-lost": 1 })
     );
     let lost = incident.json(0, "dlq ls --state evidence-lost");
@@ -459,10 +456,10 @@ fn a_referenced_payload_is_fetched_from_the_source_until_retention_deletes_it() 
             .run(0, &format!("dlq show {large}/0/0#1"))
             .contains("dlq close")
     );
-    incident.run(
-        0,
-        "dlq replay --all --ticket OPS-1 --expect recovered=1 --yes",
-    );
+    // The record is of another topic, so no search can tell what has followed it.
+    let replay = "dlq replay --all --ticket OPS-1 --expect recovered=1 --yes";
+    assert_contains(&incident.run(1, replay), &["1 evidence-lost, 1 overtaken"]);
+    incident.run(0, &format!("{replay} --send-overtaken"));
     let output = incident.fixture.outputs().remove(0);
     assert_eq!(
         (output.key.unwrap(), output.value.unwrap()),

@@ -10,6 +10,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::key_heads::KeyHeads;
+use crate::dlq::replay::plan::Replayer;
 use crate::dlq::select::{CaseReader, NamedCases, stopping};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
@@ -160,7 +161,8 @@ pub fn prepare_changes(
     let terms = selection.terms;
     let now = client.now();
     let policy = &client.pipeline.policy;
-    let filter = terms.read(default_states(change), now)?;
+    let mut filter = terms.read(default_states(change), now)?;
+    filter.found_overtaken = Replayer::new(client).overtaken_cases(terms, &actor.by)?;
     let heads = match change {
         Change::Close(..) => KeyHeads::read(client)?,
         Change::Claim(_) | Change::Release | Change::Reopen => KeyHeads::default(),

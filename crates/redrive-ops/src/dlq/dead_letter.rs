@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use crate::dlq::tails::Overtaken;
 use crate::record::{header, origin_of, parsed, text};
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, State};
@@ -35,6 +36,12 @@ pub struct DeadLetter {
     pub(crate) is_of_other_group: bool,
     /// The time that operators see and select it by.
     pub(crate) failed_at: Timestamp,
+    /// Set only by a reader that was asked for it.
+    pub(crate) overtaken: Option<Overtaken>,
+    /// The case needs attention, and its record was replayed `max-replays` times.
+    pub(crate) has_max_replays: bool,
+    /// The last record of its key that a job sends after it, if it would be overtaken otherwise.
+    pub(super) sent_through: Option<Offset>,
 }
 
 impl DeadLetter {
@@ -68,6 +75,9 @@ impl DeadLetter {
             is_lost: false,
             is_history_lost: false,
             is_repeat_failure: false,
+            overtaken: None,
+            has_max_replays: false,
+            sent_through: None,
         }
     }
 
@@ -156,6 +166,11 @@ impl DeadLetter {
         } else {
             self.case.state_at(now)
         }
+    }
+
+    /// Whether its case is open or claimed, and its record can still be sent.
+    pub(super) const fn awaits_replay(&self) -> bool {
+        self.case.state.awaits_person() && !self.is_lost
     }
 
     /// The value of a header, if it is UTF-8.

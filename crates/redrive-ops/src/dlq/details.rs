@@ -83,8 +83,9 @@ impl CaseReader<'_> {
         let FoundCase {
             ids,
             history: mut steps,
-            letter,
+            mut letter,
         } = self.find(id, choice)?;
+        self.mark_overtaken(letter.as_mut_slice());
         if let Some(letter) = &letter {
             // Another task can have this id for a record of a recreated topic.
             steps.retain(|(task, step)| *task == letter.task || step.id != letter.id);

@@ -107,6 +107,11 @@ pub struct FilterArgs {
     /// Sent by this replay, in any state
     #[arg(long, value_name = "ID")]
     pub replayed_by: Option<String>,
+    /// Cases that a later record of their key has overtaken. A list also has those that may be; a
+    /// replay or a change selects exactly those that the dry run of `dlq replay` calls overtaken
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overtaken: bool,
 }
 
 /// The states of cases that need attention.
@@ -136,6 +141,8 @@ pub struct Filter {
     attempts: Option<RangeInclusive<u32>>,
     headers: Vec<(String, String)>,
     detail: Option<Regex>,
+    /// The dead letters that a replay plan has found overtaken. They decide `--overtaken` if set.
+    pub(super) found_overtaken: Option<BTreeSet<(Partition, Offset)>>,
     terms: FilterArgs,
     pub(super) now: Timestamp,
 }
@@ -283,6 +290,7 @@ impl FilterArgs {
             attempts: self.attempts.as_ref().map(attempts).transpose()?,
             headers: self.header.iter().map(header).collect::<Result<_, _>>()?,
             detail: self.detail_matches.as_ref().map(detail).transpose()?,
+            found_overtaken: None,
             terms: self.clone(),
             now,
         })
@@ -396,8 +404,28 @@ impl Filter {
                 .as_ref()
                 .is_none_or(|detail| detail.is_match(letter.detail(mask).as_str()))
             && self.is_in_groups(|group| {
-                matches!(group.kind, GroupKind::State | GroupKind::Tenant)
+                let is_of_case = matches!(group.kind, GroupKind::State | GroupKind::Overtaken);
+                is_of_case
+                    || group.kind == GroupKind::Tenant
                     || group.contains(letter, mask, self.now)
+            })
+    }
+
+    /// Whether [`Self::matches_overtaken`] needs [`DeadLetter::overtaken`].
+    pub(super) fn needs_overtaken(&self) -> bool {
+        let mut kinds = self.groups.iter().map(|group| group.kind);
+        self.terms.overtaken && self.found_overtaken.is_none()
+            || kinds.any(|kind| kind == GroupKind::Overtaken)
+    }
+
+    pub(super) fn matches_overtaken(&self, letter: &DeadLetter, mask: &Mask) -> bool {
+        let matches = match &self.found_overtaken {
+            Some(found) => found.contains(&(letter.place.partition, letter.place.offset)),
+            None => !self.terms.overtaken || letter.overtaken.is_some(),
+        };
+        matches
+            && self.is_in_groups(|group| {
+                group.kind != GroupKind::Overtaken || group.contains(letter, mask, self.now)
             })
     }
 

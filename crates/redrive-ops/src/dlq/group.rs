@@ -36,6 +36,8 @@ const LONGEST_FINGERPRINT: usize = 160;
 #[strum(serialize_all = "kebab-case")]
 pub enum GroupKind {
     State,
+    /// Only for cases that are or may be overtaken.
+    Overtaken,
     Class,
     Reason,
     /// Only for dead letters that ran out of retries.
@@ -88,7 +90,7 @@ impl CaseReader<'_> {
     /// Counts all dead letters that match.
     pub fn groups(&self, filter: &Filter) -> Result<Groups, DlqError> {
         let mut counts = Counts::default();
-        self.scan(filter, |letter| {
+        self.with_overtaken().scan(filter, |letter| {
             counts.add(
                 &letter,
                 &self.client.pipeline.policy.dead_letters.mask,
@@ -136,6 +138,7 @@ impl GroupKind {
     ) -> Option<Cow<'a, str>> {
         Some(match self {
             Self::State => letter.state_at(now).as_str().into(),
+            Self::Overtaken => letter.overtaken?.as_str().into(),
             Self::Class => letter.class().into(),
             Self::Reason => letter.reason().into(),
             Self::LastFailure => letter.last_failure()?.into(),

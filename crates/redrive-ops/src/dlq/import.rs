@@ -302,8 +302,9 @@ fn copy_to_import<'a>(
         )
     }));
     let mut all = letter.record.headers;
-    // An exported position is that of another input topic.
-    all.retain(|header| header.name != POSITION && own.iter().all(|own| own.name != header.name));
+    // An exported position is that of another input topic, and a place that of another task.
+    all.retain(|header| header.name != POSITION && header.name != name::ORDER_PLACE);
+    all.retain(|header| own.iter().all(|own| own.name != header.name));
     all.extend(own);
     (
         &client.pipeline.replay.name,

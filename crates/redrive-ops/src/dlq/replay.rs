@@ -18,6 +18,7 @@ use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::error::DlqError;
 use redrive_core::config::limits::Share;
+use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;
 use redrive_core::record::replay::{ReplayId, ReplayResult};
@@ -34,9 +35,12 @@ mod feed;
 pub mod forecast;
 pub mod job;
 mod key_order;
+pub mod left_out;
 mod mirror_place;
+mod overtaking;
 mod overwrite;
 pub mod plan;
+mod remainder;
 mod resend;
 pub(crate) mod results;
 pub mod run;
@@ -82,7 +86,7 @@ pub enum ReplayMode {
 pub struct ReplayOptions {
     /// Select all records; required if there is no filter
     #[arg(long)]
-    pub(crate) all: bool,
+    pub all: bool,
     /// The results expected for success, like recovered=1200,stale=3; also failed, duplicate,
     /// dropped, returned
     #[arg(long, value_name = "RESULT=N")]
@@ -122,6 +126,14 @@ pub struct ReplayOptions {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ignore_expiry: bool,
+    /// Also send cases that were replayed `max-replays` times
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ignore_max_replays: bool,
+    /// Also send overtaken records, although a later record of their key may have taken effect
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) send_overtaken: bool,
     /// Call the handler even if the record's version is stale or already applied. Needs
     /// --yes=force-version
     #[arg(long)]
@@ -165,7 +177,31 @@ impl ReplayOptions {
         self.stop_after_failures.is_some() || self.stop_at_failure_rate.is_some()
     }
 
+    /// Whether the copies ask a worker to call the handler whatever has followed them.
+    const fn is_forced(&self, order: &OrderPolicy) -> bool {
+        self.force_version || self.send_overtaken && order.stops_overtaken_replays()
+    }
+
+    /// The flags that another replay of the same records needs too.
+    pub fn confirmations(&self) -> impl Iterator<Item = &'static str> {
+        let flags = [
+            (self.verified, "--verified"),
+            (self.ignore_lost_history, "--ignore-lost-history"),
+            (self.ignore_expiry, "--ignore-expiry"),
+            (self.ignore_max_replays, "--ignore-max-replays"),
+        ];
+        let set = flags.into_iter().filter(|(is_set, _)| *is_set);
+        set.map(|(_, flag)| flag)
+    }
+
     fn read(&self, pipeline: &Pipeline) -> Result<ParsedOptions, DlqError> {
+        if self.send_overtaken && pipeline.policy.order.is_guarded() {
+            return Err(DlqError::Input(
+                "--send-overtaken does not apply: this pipeline's guard drops an old record as stale\n\
+                 hint: --force-version sends it anyway"
+                    .to_owned(),
+            ));
+        }
         self.check_counts()?;
         self.check_consumer(pipeline)?;
         Ok(ParsedOptions {

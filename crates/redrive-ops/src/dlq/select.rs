@@ -8,6 +8,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
+use crate::dlq::tails::Marker;
 use crate::error::DlqError;
 use crate::ranges;
 use redrive_core::failure::foreign::ForeignSystem;
@@ -56,11 +57,19 @@ struct CaseChanges {
     oldest: BTreeMap<Partition, Timestamp>,
 }
 
+/// What completes a dead letter, besides its case.
+struct Lookups<'a> {
+    payload_refs: PayloadRefChecker<'a>,
+    marker: Option<Marker<'a>>,
+}
+
 /// Reads dead letters together with their cases. It writes nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct CaseReader<'a> {
     pub(super) client: &'a PipelineClient,
     source: &'a DlqSource,
+    /// Whether a scan finds out which cases are overtaken, even if its filter does not ask.
+    shows_overtaken: bool,
 }
 
 impl<'a> CaseReader<'a> {
@@ -70,7 +79,47 @@ impl<'a> CaseReader<'a> {
     }
 
     pub const fn of(client: &'a PipelineClient, source: &'a DlqSource) -> Self {
-        Self { client, source }
+        Self {
+            client,
+            source,
+            shows_overtaken: false,
+        }
+    }
+
+    pub(super) const fn with_overtaken(self) -> Self {
+        Self {
+            shows_overtaken: true,
+            ..self
+        }
+    }
+
+    /// Sets [`DeadLetter::overtaken`]. It reads the state of only the tasks with unfinished cases.
+    pub(super) fn mark_overtaken(&self, letters: &mut [DeadLetter]) {
+        let awaiting = letters.iter().filter(|letter| letter.awaits_replay());
+        if let Some(mut marker) = self.marker(awaiting.map(|letter| letter.task)) {
+            letters.iter_mut().for_each(|letter| marker.mark(letter));
+        }
+    }
+
+    fn marker(&self, tasks: impl Iterator<Item = Partition>) -> Option<Marker<'a>> {
+        if self.is_own() {
+            Marker::read(self.client, &Vec::from_iter(BTreeSet::from_iter(tasks)))
+        } else {
+            None
+        }
+    }
+
+    /// What a scan of these ranges looks up besides the cases.
+    fn lookups(&self, ranges: &[OffsetRange], filter: &Filter) -> Lookups<'a> {
+        let filled = ranges.iter().filter(|range| length(range) > 0);
+        Lookups {
+            payload_refs: PayloadRefChecker::new(self.client),
+            marker: if self.shows_overtaken || filter.needs_overtaken() {
+                self.marker(filled.map(|range| range.partition))
+            } else {
+                None
+            },
+        }
     }
 
     /// Whether its dead letters have cases.
@@ -243,7 +292,7 @@ impl<'a> CaseReader<'a> {
             .collect();
         let mut rest = ranges.as_slice();
         let mut flow = ControlFlow::Continue(());
-        let mut payload_refs = PayloadRefChecker::new(self.client);
+        let mut lookups = self.lookups(&ranges, filter);
         while !rest.is_empty() && flow.is_continue() {
             let mut steps = 0;
             let fits = |range: &&OffsetRange| {
@@ -261,7 +310,7 @@ impl<'a> CaseReader<'a> {
             self.letters(together, |letter| {
                 if RecordReader::new(self.client).matches_record(filter, &letter)
                     && let Some(letter) =
-                        self.with_matching_case(&changed, letter, filter, &mut payload_refs)
+                        self.with_matching_case(&changed, letter, filter, &mut lookups)
                     && seen.insert(self.source, &letter).is_none()
                 {
                     flow = each(letter);
@@ -409,7 +458,7 @@ impl<'a> CaseReader<'a> {
         changed: &CaseChanges,
         mut letter: DeadLetter,
         filter: &Filter,
-        payload_refs: &mut PayloadRefChecker<'_>,
+        lookups: &mut Lookups<'_>,
     ) -> Option<DeadLetter> {
         let task = letter.place.partition;
         let written = letter.record.timestamp;
@@ -421,11 +470,23 @@ impl<'a> CaseReader<'a> {
             };
         }
         // A caller without access to the source topic can still list dead letters.
-        letter.is_lost =
-            letter.case.state.awaits_person() && payload_refs.is_gone(&letter).unwrap_or(false);
+        letter.is_lost = letter.case.state.awaits_person()
+            && lookups.payload_refs.is_gone(&letter).unwrap_or(false);
         if !filter.matches_case(&letter.case, letter.is_lost) {
             return None;
         }
+        if let Some(marker) = &mut lookups.marker {
+            marker.mark(&mut letter);
+        }
+        let policy = &self.client.pipeline.policy.dead_letters;
+        if !filter.matches_overtaken(&letter, &policy.mask) {
+            return None;
+        }
+        // The first case of a resent record has a replay count, but no case has been replayed yet.
+        letter.has_max_replays = self.is_own()
+            && letter.awaits_replay()
+            && letter.replays() >= policy.max_replays
+            && letter.id.number > policy.max_replays;
         letter.is_history_lost = self.is_own()
             && letter.case.state.awaits_person()
             && match changed.oldest.get(&task) {

@@ -1,6 +1,6 @@
 //! Reads the versions that a pipeline's guard has applied or attempted from its state topic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -12,7 +12,6 @@ use redrive_core::admission::{BlockedBy, KeyView};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{OrderKey, Source};
 use redrive_core::ingest;
-use redrive_core::operator::case::CaseId;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::Envelope;
@@ -196,6 +195,14 @@ impl Versions<'_> {
         }
     }
 
+    /// The order key, under any order.
+    pub(super) fn order_key(&mut self, letter: &DeadLetter) -> Option<Bytes> {
+        let order = &self.pipeline.policy.order;
+        let needs_value = matches!(order.key, OrderKey::Value(_));
+        let envelope = self.envelope(letter, needs_value.then_some(Lane::Source));
+        order.key_of(&envelope).map(Bytes::copy_from_slice)
+    }
+
     /// The order key and the version, if the pipeline has a guard.
     pub(crate) fn key_of(&mut self, letter: &DeadLetter) -> Option<(Bytes, Option<Version>)> {
         let order = &self.pipeline.policy.order;
@@ -298,14 +305,6 @@ impl Versions<'_> {
             return;
         };
         self.of_task(task).stops.set(key, stop.as_ref());
-    }
-
-    /// The cases that stop keys, with their tasks.
-    pub(super) fn stopping_cases(&self) -> BTreeSet<(Partition, CaseId)> {
-        let tasks = self.tasks.iter();
-        tasks
-            .flat_map(|(task, keys)| keys.stops.values().map(|stop| (*task, stop.case)))
-            .collect()
     }
 
     /// With `version = "offset"`, how a worker would order a replay that is not forced. It

@@ -8,8 +8,10 @@ use utoipa::ToSchema;
 
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
+use crate::dlq::tails::Overtaken;
 use redrive_codec::Rendered;
 use redrive_core::record::Header;
+use redrive_core::record::class::Class;
 use redrive_core::record::headers::name;
 use redrive_core::record::mask::Mask;
 use redrive_core::redact::{BytesView, Redacted, Redaction, Redactor};
@@ -71,6 +73,15 @@ pub struct DeadLetterView {
     /// Whether `state` is unreliable because the cases topic has lost the history of the case.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub history_lost: bool,
+    /// Absent if a replay is safe, if the case is finished, and with a guard or without an order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overtaken: Option<Overtaken>,
+    /// Whether a replay leaves the case out unless it has `ignore-max-replays`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub max_replays_reached: bool,
+    /// Whether a replay is refused without `--verified`.
+    #[serde(skip)]
+    pub needs_verified: bool,
     #[schema(required, value_type = String)]
     pub detail: Redacted,
     #[schema(value_type = Option<String>)]
@@ -119,6 +130,8 @@ impl RecordReader<'_> {
         let mut view = DeadLetterView::of(letter, &rendered, mask, redaction, self.client.now());
         view.state = self.client.wording().shown(&view.state).to_owned();
         view.tenant = self.shown_tenant(letter, redaction);
+        view.needs_verified = letter.parsed(&name::CLASS) == Some(Class::Unknown)
+            && !self.client.pipeline.policy.verifies();
         view
     }
 }
@@ -163,6 +176,9 @@ impl DeadLetterView {
             reason: letter.reason().to_owned(),
             last_failure: letter.last_failure(),
             history_lost: letter.is_history_lost,
+            overtaken: letter.overtaken,
+            max_replays_reached: letter.has_max_replays,
+            needs_verified: false,
             detail,
             event_id: text(&name::EVENT_ID),
             operation_id: text(&name::OPERATION_ID),

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use crate::lag::calls::sum;
 use crate::lag::state::span;
+use redrive_core::operator::case::CaseId;
 use redrive_core::redact::Redacted;
 use redrive_core::text::count::{agreeing, counted};
 use redrive_core::time::Timestamp;
@@ -57,12 +58,17 @@ pub struct StoppedKey {
     pub age_seconds: f64,
     /// The records behind it.
     pub waiting: u64,
+    /// Whether its record has had more cases than `max-replays`. A replay then needs
+    /// `ignore-max-replays`, unless a failover or a resend has raised the number.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub max_replays_reached: bool,
 }
 
 impl StoppedKeys {
     /// `None` if no key is stopped.
     pub(super) fn of<'a>(
         workers: impl Iterator<Item = &'a StopSummary> + Clone,
+        max_replays: u32,
         now: Timestamp,
     ) -> Option<Self> {
         let count = sum(workers.clone().map(|worker| worker.count));
@@ -75,6 +81,9 @@ impl StoppedKeys {
             since: *since,
             age_seconds: now.since(Timestamp::from_millis(*since)).as_secs_f64(),
             waiting: *waiting,
+            max_replays_reached: case
+                .parse()
+                .is_ok_and(|case: CaseId| case.number > max_replays),
         };
         (count > 0).then(|| Self {
             count,
@@ -96,8 +105,13 @@ impl StoppedKeys {
         let Some(key) = self.oldest.first() else {
             return "replay or close their cases".to_owned();
         };
+        let way_out = if key.max_replays_reached {
+            "it may have reached `max-replays`, so replay it with --ignore-max-replays, or close it"
+        } else {
+            "replay or close the case"
+        };
         format!(
-            "case `{}` has stopped its key for {}, with {} behind it; replay or close the case",
+            "case `{}` has stopped its key for {}, with {} behind it; {way_out}",
             key.case,
             span(key.age_seconds),
             counted(key.waiting, "record")

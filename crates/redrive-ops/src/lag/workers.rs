@@ -170,6 +170,7 @@ impl<'a> LiveWorkers<'a> {
                 self.owning()
                     .iter()
                     .map(|heartbeat| &heartbeat.stopped_keys),
+                pipeline.policy.dead_letters.max_replays,
                 now,
             ),
             wait_reasons: self.wait_reasons(),

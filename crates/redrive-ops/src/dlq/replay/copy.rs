@@ -22,7 +22,8 @@ use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
 /// The headers that a replay keeps, besides the origin and the operation id.
-const KEPT: [HeaderName; 9] = [
+const KEPT: [HeaderName; 10] = [
+    name::ORDER_PLACE,
     POSITION,
     FIRST_ORIGIN,
     FIRST_TIMESTAMP,
@@ -69,7 +70,7 @@ pub(super) fn of(
     if in_doubt && !order.options.verified {
         own.push(header(name::IN_DOUBT, true));
     }
-    if order.options.force_version {
+    if order.options.is_forced(policy) {
         own.push(header(name::FORCED, true));
     }
     if order.options.ignore_expiry {
@@ -78,6 +79,11 @@ pub(super) fn of(
     own.extend(rules.wait.map(|wait| header(name::DUE, now.plus(wait))));
     let place = places.get(&(letter.place.partition, letter.place.offset));
     own.extend(place.map(|place| header(name::SOURCE_PLACE, place)));
+    own.extend(
+        letter
+            .sent_through
+            .map(|last| header(name::SENT_THROUGH, last)),
+    );
     let Record {
         key,
         value,

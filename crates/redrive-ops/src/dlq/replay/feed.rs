@@ -1,5 +1,8 @@
 //! Reads the records of a plan ahead and yields them round-robin by partition, so that all tasks
 //! have work.
+//!
+//! It reads each partition in offset order. A record that must precede one with a lower offset is
+//! read in an earlier pass.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, ControlFlow};
@@ -10,6 +13,8 @@ use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::mirror_place::Places;
+use crate::dlq::replay::overtaking::{ReadAt, Schedule};
+use crate::dlq::replay::remainder::SentRuns;
 use crate::dlq::replay::resend::Positions;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, key_order, weight};
 use crate::error::DlqError;
@@ -24,11 +29,17 @@ const READ_AHEAD: usize = 8_000;
 pub(super) struct PlanReader {
     topic: TopicName,
     kind: ReplayMode,
+    /// The offsets of each partition's current pass, ascending.
     unread: BTreeMap<Partition, VecDeque<Offset>>,
+    /// The passes that follow it, the next one last.
+    later: BTreeMap<Partition, Vec<VecDeque<Offset>>>,
+    sent_through: BTreeMap<ReadAt, Offset>,
     ready: BTreeMap<Partition, VecDeque<DeadLetter>>,
     served: Option<Partition>,
-    /// The records that are sent out of offset order, by this process or an earlier one.
-    reordered: BTreeSet<(Partition, Offset)>,
+    /// The records that this process sends out of offset order.
+    reordered: BTreeSet<ReadAt>,
+    /// What an earlier process has [sent ahead](Self::sent_ahead).
+    pub(super) sent_before: SentRuns,
     /// The number of records skipped because their referenced payload is deleted.
     pub(super) lost: u64,
     pub(super) places: Places,
@@ -42,46 +53,80 @@ impl PlanReader {
         kind: ReplayMode,
         chosen: BTreeMap<Partition, VecDeque<Offset>>,
         places: Places,
+        schedule: Schedule,
     ) -> Self {
-        Self {
+        let mut later = BTreeMap::new();
+        for (partition, offsets) in chosen {
+            let mut passes = BTreeMap::<u32, VecDeque<Offset>>::new();
+            for offset in offsets {
+                let ahead = schedule.passes_ahead.get(&(partition, offset));
+                let pass = passes.entry(ahead.copied().unwrap_or(0)).or_default();
+                pass.push_back(offset);
+            }
+            later.insert(partition, passes.into_values().collect());
+        }
+        let mut reader = Self {
             topic,
             kind,
-            unread: chosen,
+            unread: BTreeMap::new(),
+            later,
+            sent_through: schedule.sent_through,
+            sent_before: SentRuns::new(),
             ready: BTreeMap::new(),
             served: None,
             reordered: BTreeSet::new(),
             lost: 0,
             places,
             positions: Positions::default(),
-        }
+        };
+        reader.start_passes();
+        reader
     }
 
-    /// Leaves out what an earlier process has reported as [sent ahead](Self::sent_ahead).
-    pub(super) fn without(mut self, sent: &[(i32, i64)]) -> Self {
-        let sent = sent.iter().map(|at| (Partition(at.0), Offset(at.1)));
-        self.reordered.extend(sent);
-        self.unread.retain(|task, offsets| {
-            offsets.retain(|offset| !self.reordered.contains(&(*task, *offset)));
-            !offsets.is_empty()
-        });
-        self
-    }
-
-    /// The records in [`Self::ranges`] that are sent already.
-    pub(super) fn sent_ahead(&mut self, ranges: &[OffsetRange]) -> Vec<(i32, i64)> {
+    /// The records in [`Self::ranges`] that are sent already. A whole pass can be, so they are merged
+    /// into runs, or the job's record could exceed the size limit.
+    pub(super) fn sent_ahead(&mut self, ranges: &[OffsetRange]) -> SentRuns {
         let starts: BTreeMap<_, _> = ranges
             .iter()
             .map(|range| (range.partition, range.from))
             .collect();
+        let is_left = |task: &Partition, offset: &Offset| {
+            starts.get(task).is_some_and(|start| start <= offset)
+        };
         self.reordered
-            .retain(|(task, offset)| starts.get(task).is_some_and(|start| start <= offset));
+            .retain(|(task, offset)| is_left(task, offset));
+        self.sent_before
+            .retain(|(task, _), last| is_left(task, last));
         if self.reordered.is_empty() {
-            return Vec::new();
+            return self.sent_before.clone();
         }
         let ready = self.ready.values().flatten().map(|letter| &letter.place);
         let ready: BTreeSet<_> = ready.map(|at| (at.partition, at.offset)).collect();
-        let sent = self.reordered.difference(&ready);
-        sent.map(|(task, offset)| (task.0, offset.0)).collect()
+        let has_unsent = |task: Partition, from: Offset, to: Offset| {
+            let is_between = |pass: &VecDeque<Offset>| {
+                let next = pass.get(pass.partition_point(|offset| *offset < from));
+                next.is_some_and(|next| *next < to)
+            };
+            let mut passes = self.passes();
+            ready.range((task, from)..(task, to)).next().is_some()
+                || passes.any(|(of, pass)| of == task && is_between(pass))
+        };
+        let mut sent = self.sent_before.clone();
+        sent.extend(self.reordered.difference(&ready).map(|at| (*at, at.1)));
+        let mut runs = SentRuns::new();
+        for ((task, first), last) in sent {
+            match runs.iter_mut().next_back() {
+                Some(((of, _), end))
+                    if *of == task && !has_unsent(task, first.min(*end), first) =>
+                {
+                    *end = last.max(*end);
+                }
+                Some(_) | None => {
+                    runs.insert((task, first), last);
+                }
+            }
+        }
+        runs
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -95,20 +140,18 @@ impl PlanReader {
             Some((*task, offsets().min()?, offsets().max()?))
         });
         let unread = self
-            .unread
-            .iter()
-            .filter_map(|(task, offsets)| Some((*task, *offsets.front()?, *offsets.back()?)));
+            .passes()
+            .filter_map(|(task, offsets)| Some((task, *offsets.front()?, *offsets.back()?)));
         let mut ranges: BTreeMap<Partition, OffsetRange> = BTreeMap::new();
         for (partition, from, last) in ready.chain(unread) {
-            ranges
-                .entry(partition)
-                .or_insert(OffsetRange {
-                    topic: self.topic.clone(),
-                    partition,
-                    from,
-                    to: from,
-                })
-                .to = last.next();
+            let range = ranges.entry(partition).or_insert(OffsetRange {
+                topic: self.topic.clone(),
+                partition,
+                from,
+                to: from,
+            });
+            range.from = range.from.min(from);
+            range.to = range.to.max(last.next());
         }
         ranges.into_values().collect()
     }
@@ -204,11 +247,13 @@ impl PlanReader {
                 bytes += weight(&record);
                 let policy = &client.pipeline.policy;
                 let record = detach(record);
-                let letter = if self.kind == ReplayMode::Resend {
+                let sent_through = self.sent_through.remove(&(task, record.offset));
+                let mut letter = if self.kind == ReplayMode::Resend {
                     self.positions.letter(policy, (&self.topic, task), record)
                 } else {
                     DeadLetter::new(&self.topic, task, record)
                 };
+                letter.sent_through = sent_through;
                 self.ready.entry(task).or_default().push_back(letter);
             }
             if bytes < BATCH_BYTES * 4 {
@@ -224,19 +269,38 @@ impl PlanReader {
                 });
             }
         }
-        self.unread.retain(|_, offsets| !offsets.is_empty());
-        for letters in self.ready.values_mut() {
+        for (task, letters) in &mut self.ready {
             key_order::sort(letters, &client.pipeline.policy);
-            if !letters
-                .iter()
-                .is_sorted_by_key(|letter| letter.place.offset)
+            if self.later.contains_key(task)
+                || !letters
+                    .iter()
+                    .is_sorted_by_key(|letter| letter.place.offset)
             {
                 let places = letters.iter().map(|letter| &letter.place);
                 self.reordered
                     .extend(places.map(|at| (at.partition, at.offset)));
             }
         }
+        self.start_passes();
         Ok(())
+    }
+
+    /// Starts the next pass of each partition whose current one is read.
+    fn start_passes(&mut self) {
+        self.unread.retain(|_, offsets| !offsets.is_empty());
+        self.later.retain(|task, passes| {
+            if !self.unread.contains_key(task) {
+                self.unread.extend(passes.pop().map(|next| (*task, next)));
+            }
+            !passes.is_empty()
+        });
+    }
+
+    /// The offsets that are not read yet, by partition and pass.
+    fn passes(&self) -> impl Iterator<Item = (Partition, &VecDeque<Offset>)> {
+        let current = self.unread.iter().map(|(task, pass)| (*task, pass));
+        let later = self.later.iter();
+        current.chain(later.flat_map(|(task, passes)| passes.iter().map(move |pass| (*task, pass))))
     }
 }
 
@@ -250,4 +314,40 @@ fn detach(mut record: Record) -> Record {
         *part = Bytes::copy_from_slice(part);
     }
     record
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TASK: Partition = Partition(0);
+
+    /// A plan of the offsets 0 to 9, where 5, 6 and 8 go a pass ahead.
+    fn reader() -> PlanReader {
+        let schedule = Schedule {
+            passes_ahead: [5, 6, 8].map(|offset| ((TASK, Offset(offset)), 1)).into(),
+            ..Schedule::default()
+        };
+        let chosen = [(TASK, (0..10).map(Offset).collect())].into();
+        let topic = TopicName::new("dlq");
+        PlanReader::new(topic, ReplayMode::Replay, chosen, Places::new(), schedule)
+    }
+
+    #[test]
+    fn a_job_that_has_sent_a_pass_ahead_remembers_it_and_all_that_is_left() {
+        let mut reader = reader();
+        let ahead = reader.unread.remove(&TASK).unwrap();
+        assert_eq!(ahead, [5, 6, 8].map(Offset));
+        reader.reordered = ahead.iter().map(|offset| (TASK, *offset)).collect();
+        reader.start_passes();
+        assert_eq!(reader.unread[&TASK], [0, 1, 2, 3, 4, 7, 9].map(Offset));
+        let left = reader.ranges();
+        let runs = [(5, 6), (8, 8)].map(|(first, last)| ((TASK, Offset(first)), Offset(last)));
+        assert_eq!(reader.sent_ahead(&left), SentRuns::from(runs));
+    }
+
+    #[test]
+    fn the_remaining_range_covers_all_passes() {
+        assert_eq!(reader().ranges()[0].to_string(), "dlq/0/0-10");
+    }
 }

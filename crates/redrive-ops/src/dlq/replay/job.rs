@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
+use crate::dlq::replay::remainder::SentRuns;
 use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{ReplaySpec, per_second};
 use crate::error::DlqError;
@@ -67,6 +68,9 @@ pub struct Job {
     /// The partitions and offsets in those ranges that were sent before their turn.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) sent_ahead: Vec<(i32, i64)>,
+    /// The same for consecutive records, each run with its first and its last offset.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) sent_runs: Vec<(i32, i64, i64)>,
     /// The number of finished records, by result.
     pub results: BTreeMap<String, u64>,
     /// How many of the recovered records the filter has excluded.
@@ -147,6 +151,7 @@ impl Job {
         }
         if let Some(members) = json.as_object_mut() {
             members.insert("applied".to_owned(), self.applied().into());
+            members.insert("overtaken".to_owned(), self.overtaken().into());
             members.insert("summary".to_owned(), self.summary().into());
         }
         json
@@ -158,11 +163,15 @@ impl Job {
     }
 
     /// Whether the job finished with the expected results, or without failures if none were
-    /// specified.
+    /// specified, and no record was overtaken.
     pub fn is_success(&self) -> bool {
         let is_judged = self.order.options.expect.is_some()
             || !self.results.contains_key(ReplayResult::Failed.as_str());
-        self.state == JobState::Done && self.differences.is_empty() && is_judged && self.lost == 0
+        self.state == JobState::Done
+            && self.differences.is_empty()
+            && is_judged
+            && self.lost == 0
+            && self.overtaken() == 0
     }
 
     /// Whether a process runs it.
@@ -176,6 +185,25 @@ impl Job {
             .iter()
             .filter_map(|range| range.parse().ok())
             .collect()
+    }
+
+    pub(super) fn sent_runs(&self) -> SentRuns {
+        let single = self.sent_ahead.iter().map(|at| (at.0, at.1, at.1));
+        let runs = single.chain(self.sent_runs.iter().copied());
+        runs.map(|(partition, first, last)| ((Partition(partition), Offset(first)), Offset(last)))
+            .collect()
+    }
+
+    pub(super) fn set_sent_runs(&mut self, runs: &SentRuns) {
+        self.sent_ahead.clear();
+        self.sent_runs.clear();
+        for ((partition, first), last) in runs {
+            if first == last {
+                self.sent_ahead.push((partition.0, first.0));
+            } else {
+                self.sent_runs.push((partition.0, first.0, last.0));
+            }
+        }
     }
 
     /// Updates the results, and compares them with `expected` once the job has ended.

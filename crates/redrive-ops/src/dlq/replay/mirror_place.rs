@@ -1,4 +1,5 @@
-//! Finds the records of dead letters in the source after a failover, for `version = "offset"`.
+//! Finds the records of dead letters in the source after a failover, so that it can be searched for
+//! later records of their keys.
 
 use std::collections::BTreeMap;
 
@@ -103,7 +104,12 @@ impl PlaceSearch {
         })?;
         let mut places = Places::new();
         for ((task, _), of_key) in self.keys {
-            let grown_at = versions.grown_on_mirror_at(task);
+            // Under the other orders, the search looks for the key in all partitions.
+            let grown_at = if policy.order.uses_offsets() {
+                versions.grown_on_mirror_at(task)
+            } else {
+                Offset(0)
+            };
             for (written, all) in of_key.by_timestamp {
                 let has_newer = of_key.newest > Some(written);
                 for sought in all {

@@ -13,20 +13,23 @@ use redrive_core::record::completeness::Completeness;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::source_scan::{LastRecord, SourcePlace, SourceRank, scanned};
+use redrive_core::text::count::agreeing;
 use redrive_kafka::client::random;
 
-/// `has_unknown_keys` says whether the guard has no state for the key of some record. Under `strict`,
-/// that is any record but the dead letter that stops its key.
+/// `has_unknown_keys` says whether the guard has no state for the key of some record.
 pub(super) fn warning(
     order: &OrderPolicy,
     is_forced: bool,
     has_unknown_keys: bool,
+    sent_overtaken: u64,
 ) -> Option<String> {
     let cause = match &order.mode {
-        OrderMode::Strict if !has_unknown_keys => return None,
-        OrderMode::Strict => "some of these records join the end of their key's line",
-        OrderMode::Key => "`park` does not stop an old record, and the pipeline has no guard",
-        OrderMode::None => "the pipeline has no guard",
+        OrderMode::Key | OrderMode::Strict => {
+            let some = agreeing(sent_overtaken, "record is", "records are");
+            return (sent_overtaken > 0)
+                .then(|| format!("this can overwrite newer data: {some} overtaken"));
+        }
+        OrderMode::None => "the pipeline has no order",
         _ if is_forced => "--force-version bypasses the guard",
         _ if order.uses_offsets() => return None,
         _ if has_unknown_keys => "the guard has no version for some of the keys",
@@ -127,16 +130,16 @@ impl Unranked {
         });
         let policy = &client.pipeline.policy;
         let keys: BTreeSet<_> = self.records.iter().map(|record| record.key).collect();
+        let records = self.records.iter();
+        let ranges = later_ranges(client, records.map(|record| (record.partition, record.own)))?;
         let mut last = BTreeMap::new();
-        client
-            .logs
-            .read_all(&self.ranges(client)?, |partition, record| {
-                let found = scanned(policy, &record)
-                    .map(|(key, written)| (self.hasher.hash(&key), written));
-                if let Some((key, written)) = found.filter(|(key, _)| keys.contains(key)) {
-                    last.insert((key, partition), written);
-                }
-            })?;
+        client.logs.read_all(&ranges, |partition, record| {
+            let found =
+                scanned(policy, &record).map(|(key, written)| (self.hasher.hash(&key), written));
+            if let Some((key, written)) = found.filter(|(key, _)| keys.contains(key)) {
+                last.insert((key, partition), written);
+            }
+        })?;
         let has_moved = |replayed: &Replayed| {
             let mut of_key =
                 last.range((replayed.key, Partition(0))..=(replayed.key, Partition(i32::MAX)));
@@ -163,28 +166,27 @@ impl Unranked {
         });
         Ok(predictions.chain(absent).collect())
     }
+}
 
-    /// The records, and everything in any partition that can be later than one of them.
-    fn ranges(&self, client: &PipelineClient) -> Result<Vec<OffsetRange>, DlqError> {
-        let Some(oldest) = self
-            .records
-            .iter()
-            .map(|replayed| replayed.own.timestamp)
-            .min()
-        else {
-            return Ok(Vec::new());
-        };
-        let mut starts = BTreeMap::new();
-        for Replayed { partition, own, .. } in &self.records {
-            let start = starts.entry(*partition).or_insert(own.offset);
-            *start = own.offset.min(*start);
-        }
-        let retained = client.logs.ranges(&client.pipeline.source)?;
-        let mut ranges = client.logs.since(retained.clone(), |_| oldest)?;
-        for (range, retained) in ranges.iter_mut().zip(retained) {
-            let start = starts.get(&range.partition).unwrap_or(&range.from);
-            range.from = range.from.min(*start).max(retained.from);
-        }
-        Ok(ranges)
+/// The source from these records on, and everything in any partition that can be later than one of
+/// them. Empty if there are none.
+pub(super) fn later_ranges(
+    client: &PipelineClient,
+    records: impl Iterator<Item = (Partition, LastRecord)> + Clone,
+) -> Result<Vec<OffsetRange>, DlqError> {
+    let Some(oldest) = records.clone().map(|(_, own)| own.timestamp).min() else {
+        return Ok(Vec::new());
+    };
+    let mut starts = BTreeMap::new();
+    for (partition, own) in records {
+        let start = starts.entry(partition).or_insert(own.offset);
+        *start = own.offset.min(*start);
     }
+    let retained = client.logs.ranges(&client.pipeline.source)?;
+    let mut ranges = client.logs.since(retained.clone(), |_| oldest)?;
+    for (range, retained) in ranges.iter_mut().zip(retained) {
+        let start = starts.get(&range.partition).unwrap_or(&range.from);
+        range.from = range.from.min(*start).max(retained.from);
+    }
+    Ok(ranges)
 }

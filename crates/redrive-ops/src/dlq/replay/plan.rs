@@ -2,6 +2,7 @@
 //! its dry run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -11,22 +12,29 @@ use utoipa::ToSchema;
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
-use crate::dlq::filter::{AWAITING, FilterArgs};
+use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::edit::Edit;
 use crate::dlq::replay::feed::PlanReader;
 use crate::dlq::replay::forecast::{Forecast, Predictor};
 use crate::dlq::replay::job::Job;
+use crate::dlq::replay::left_out::{
+    CHANGED, CLAIMED, EVIDENCE_LOST, HISTORY_LOST, LIMIT, MAX_REPLAYS, NOT_READ_YET, OVERTAKEN,
+    UNORDERED, all_excluded,
+};
 use crate::dlq::replay::mirror_place::{PlaceSearch, Places};
+use crate::dlq::replay::overtaking::{Overtaking, ReadAt, Schedule};
 use crate::dlq::replay::overwrite::{self, Prediction, Unranked};
+use crate::dlq::replay::remainder::Remainder;
 use crate::dlq::replay::resend::ResendSource;
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec, copy};
 use crate::dlq::select::{CaseReader, NamedCases};
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
+use crate::dlq::tails::Tails;
 use crate::dlq::versions::{OffsetOrder, Versions};
 use crate::error::DlqError;
-use redrive_core::operator::case::{Case, CaseId, State};
+use redrive_core::operator::case::{Case, State};
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
@@ -39,16 +47,6 @@ use redrive_kafka::reader::progress::LaneProgress;
 
 /// The maximum number of skipped records to list.
 const MAX_LISTED: usize = 20;
-/// Skip reason: the record changed or was deleted after planning.
-pub(super) const CHANGED: &str = "changed";
-const NOT_READ_YET: &str = "not-read-yet";
-const UNORDERED: &str = "unordered";
-/// Skip reason: the referenced payload is deleted.
-pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
-/// Skip reason: the replay topic rejected the record.
-pub(super) const REFUSED: &str = "refused";
-/// Skip reason: the case may already be recovered or closed.
-const HISTORY_LOST: &str = "history-lost";
 
 pub(super) struct ReplayPlan<'a> {
     /// Without the predictions.
@@ -99,7 +97,7 @@ pub struct Preview {
     pub foreseen: BTreeMap<&'static str, u64>,
     pub forecast: Forecast,
     pub replayed_before: u64,
-    /// The number of skipped records, by reason. See [`describe_skip_reason`].
+    /// The number of skipped records, by reason.
     pub left_out: BTreeMap<&'static str, u64>,
     /// The first skipped records, with their reasons.
     pub left_out_first: Vec<(String, &'static str)>,
@@ -114,52 +112,20 @@ pub struct Preview {
     pub kept_masked: Vec<Redacted>,
     /// The resent records from before a failover whose ids have their offsets, and so may have changed.
     pub new_keys_at_most: u64,
+    /// How many of the records to send are overtaken. Only `send-overtaken` sends those.
+    pub sent_overtaken: u64,
     /// Why the replay could overwrite newer data.
     pub overwrite_warning: Option<String>,
     /// Why the replay would be refused.
     pub refusal: Option<String>,
 }
 
-/// Explains a skip reason.
-pub fn describe_skip_reason(why: &str) -> &'static str {
-    match why {
-        "replaying" => "another replay is sending them",
-        "claimed" => {
-            "another operator has claimed them; `dlq show` prints the owner, `dlq release` releases the claim"
-        }
-        "finished" => "they are replayed or closed; a record that failed again has a new case",
-        "max-replays" => "they were replayed `max-replays` times",
-        "other-group" => {
-            "they are failures of another consumer group; if your consumer must get them, pass --reason other-group"
-        }
-        "repeat-failure" => {
-            "they report the failure of a return, and are no new records; resend the first failure, or replay its case"
-        }
-        "bad-header-name" => {
-            "a header name is not UTF-8; only `edit` sends them, without that header"
-        }
-        "dead-letter" => "they are dead letters with unfinished cases; send them with `dlq replay`",
-        EVIDENCE_LOST => {
-            "their value was stored only in the source topic, which has deleted it, or has it at another offset since a failover"
-        }
-        HISTORY_LOST => {
-            "the cases topic has lost their history, so they may already be replayed or closed; --ignore-lost-history sends them"
-        }
-        "moved" => {
-            "their key moved to another partition when the source grew; use `export` and `import` to send them there"
-        }
-        UNORDERED => {
-            "their keys may have later records in another partition, the input topic has no copies of them, or `order.key` is in the value; --force-version sends them"
-        }
-        NOT_READ_YET => "the pipeline has not read them yet",
-        REFUSED => "the replay topic rejects them",
-        "limit" => "they are beyond --limit",
-        "there-already" => "they are dead letters of this pipeline already",
-        _ => "they were changed or deleted after the replay started",
-    }
-}
-
 impl Preview {
+    /// The number of records that are left out because they are overtaken.
+    pub fn overtaken(&self) -> u64 {
+        self.left_out.get(OVERTAKEN).copied().unwrap_or(0)
+    }
+
     fn leave_out(&mut self, why: &'static str, name: impl FnOnce() -> String) {
         *self.left_out.entry(why).or_default() += 1;
         if self.left_out_first.len() < MAX_LISTED {
@@ -179,6 +145,12 @@ struct Candidate {
     is_unknown: bool,
 }
 
+impl Candidate {
+    const fn read_at(&self) -> ReadAt {
+        (self.partition, self.offset)
+    }
+}
+
 struct Planner<'a, 'b> {
     client: &'a PipelineClient,
     order: &'b ReplaySpec,
@@ -186,8 +158,8 @@ struct Planner<'a, 'b> {
     by: &'b str,
     now: Timestamp,
     versions: Versions<'a>,
-    /// Whether the job is resumed. It then sends nothing that it skipped at the start.
-    is_resumed: bool,
+    /// Set if the job is resumed. It then sends nothing that it skipped at the start.
+    remainder: Option<Remainder>,
     payload_refs: PayloadRefChecker<'a>,
     /// For a resend: the source records that are committed, and those that are dead letters.
     committed: Option<BTreeMap<Partition, LaneProgress>>,
@@ -203,9 +175,7 @@ struct Planner<'a, 'b> {
     unranked: Unranked,
     sought: PlaceSearch,
     has_unknown_keys: bool,
-    /// The cases that stop keys, with their tasks.
-    stopping: BTreeSet<(Partition, CaseId)>,
-
+    overtaking: Overtaking,
     /// Whether a matching case was closed by an operator.
     has_closed: bool,
     /// The value that an edit sends.
@@ -256,8 +226,39 @@ impl<'a> Replayer<'a> {
             return Err(DlqError::Refused(why));
         }
         job.order.value.clone_from(&plan.value);
-        plan.feed = plan.feed.without(&job.sent_ahead);
+        let remainder = Remainder::of(job);
+        plan.feed.sent_before = remainder.sent;
+        // The ranges also have the overtaken records that the job has counted at its start.
+        let missing = remainder.count.saturating_sub(plan.preview.to_send);
+        if let newly @ 1.. = missing.min(plan.preview.overtaken()) {
+            job.planned -= newly;
+            *job.left_out.entry(OVERTAKEN.to_owned()).or_default() += newly;
+        }
         Ok(plan)
+    }
+
+    /// If the filter has `--overtaken`: the dead letters that a replay of the rest of it would leave
+    /// out as overtaken.
+    pub(in crate::dlq) fn overtaken_cases(
+        &self,
+        filter: &FilterArgs,
+        by: &str,
+    ) -> Result<Option<BTreeSet<ReadAt>>, DlqError> {
+        if !filter.overtaken {
+            return Ok(None);
+        }
+        let order = ReplaySpec {
+            filter: filter.clone(),
+            ..ReplaySpec::default()
+        };
+        let now = self.client.now();
+        let mut planner = Planner::new(self.client, &order, by, now, Versions::empty(self.client))?;
+        planner.take_dead_letters(&planner.filter(None)?)?;
+        planner.search()?;
+        match unmatched(self.client) {
+            Some(why) => Err(DlqError::Refused(why)),
+            None => Ok(Some(planner.overtaken())),
+        }
     }
 
     /// Plans as of `at`. A `resumed` job is planned only in its remaining ranges.
@@ -268,53 +269,14 @@ impl<'a> Replayer<'a> {
         at: Timestamp,
         resumed: Option<&Job>,
     ) -> Result<ReplayPlan<'a>, DlqError> {
-        let rules = order.options.read(&self.client.pipeline)?;
-        let mut filter = order.filter.read(AWAITING, at)?;
-        filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
-        let left = resumed.map(Job::ranges);
-        let versions = Versions::read(self.client)?;
-        let mut planner = Planner {
-            client: self.client,
-            order,
-            rules,
-            by,
-            now: at,
-            is_resumed: left.is_some(),
-            dead: BTreeSet::new(),
-            dead_elsewhere: BTreeSet::new(),
-            failover: None,
-            failed: Ok(()),
-            stopping: versions.stopping_cases(),
-            versions,
-
-            payload_refs: PayloadRefChecker::new(self.client),
-            committed: None,
-            groups: BTreeMap::new(),
-            candidates: Vec::new(),
-            unranked: Unranked::new(self.client, order.kind),
-            sought: PlaceSearch::new(),
-            has_unknown_keys: false,
-            has_closed: false,
-            value: None,
-            edit_refusal: None,
-            preview: Preview::default(),
-        };
-        if order.kind == ReplayMode::Resend || self.client.pipeline.policy.order.uses_offsets() {
-            planner.failover = LastFailover::of(self.client)?;
-        }
+        let mut planner = Planner::new(self.client, order, by, at, Versions::read(self.client)?)?;
+        let filter = planner.filter(resumed)?;
+        planner.remainder = resumed.map(Remainder::of);
         if order.kind != ReplayMode::Resend {
-            let ranges = left.map_or_else(
-                || CaseReader::new(self.client).candidate_ranges(&filter),
-                Ok,
-            )?;
-            let mut named = NamedCases::default();
-            CaseReader::new(self.client).scan_in(ranges, &filter, |letter| {
-                named.add(&filter, letter.task, &letter.id);
-                planner.take(letter)
-            })?;
-            named.check()?;
+            planner.take_dead_letters(&filter)?;
             return planner.finish(at, &self.client.pipeline.dead_letter.name);
         }
+        let left = resumed.map(Job::ranges);
         let topic = &self.client.pipeline.source;
         let source = self.client.logs.ranges(&self.client.pipeline.source)?;
         // Read this first, so that the scan below finds the dead letter of every committed record.
@@ -412,7 +374,75 @@ fn check(
     Err(DlqError::Input(why.to_owned()))
 }
 
-impl<'a> Planner<'a, '_> {
+impl<'a, 'b> Planner<'a, 'b> {
+    fn new(
+        client: &'a PipelineClient,
+        order: &'b ReplaySpec,
+        by: &'b str,
+        now: Timestamp,
+        versions: Versions<'a>,
+    ) -> Result<Self, DlqError> {
+        let policy = &client.pipeline.policy;
+        let may_search = policy.order.uses_offsets() || policy.order.stops_overtaken_replays();
+        Ok(Self {
+            client,
+            order,
+            rules: order.options.read(&client.pipeline)?,
+            by,
+            now,
+            remainder: None,
+            dead: BTreeSet::new(),
+            dead_elsewhere: BTreeSet::new(),
+            failover: if order.kind == ReplayMode::Resend || may_search {
+                LastFailover::of(client)?
+            } else {
+                None
+            },
+            failed: Ok(()),
+            overtaking: Overtaking::new(Tails::empty()),
+            versions,
+            payload_refs: PayloadRefChecker::new(client),
+            committed: None,
+            groups: BTreeMap::new(),
+            candidates: Vec::new(),
+            unranked: Unranked::new(client, order.kind),
+            sought: PlaceSearch::new(),
+            has_unknown_keys: false,
+            has_closed: false,
+            value: None,
+            edit_refusal: None,
+            preview: Preview::default(),
+        })
+    }
+
+    /// The filter without `--overtaken`, which depends on all the records that it selects.
+    fn filter(&self, resumed: Option<&Job>) -> Result<Filter, DlqError> {
+        let terms = FilterArgs {
+            overtaken: false,
+            ..self.order.filter.clone()
+        };
+        let mut filter = terms.read(AWAITING, self.now)?;
+        filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
+        Ok(filter)
+    }
+
+    fn take_dead_letters(&mut self, filter: &Filter) -> Result<(), DlqError> {
+        let reader = CaseReader::new(self.client);
+        let ranges = match &self.remainder {
+            Some(remainder) if !self.order.filter.overtaken => remainder.ranges.clone(),
+            Some(_) | None => reader.candidate_ranges(filter)?,
+        };
+        let filled = ranges.iter().filter(|range| range.from < range.to);
+        let tasks = Vec::from_iter(filled.map(|range| range.partition));
+        self.overtaking = Overtaking::new(Tails::read(self.client, &tasks)?);
+        let mut named = NamedCases::default();
+        reader.scan_in(ranges, filter, |letter| {
+            named.add(filter, letter.task, &letter.id);
+            self.take(letter)
+        })?;
+        named.check()
+    }
+
     /// Ends the scan at an error, which [`Self::finish`] returns.
     fn take(&mut self, letter: DeadLetter) -> ControlFlow<()> {
         self.failed = self.consider(letter);
@@ -455,14 +485,19 @@ impl<'a> Planner<'a, '_> {
         let is_unordered = by_offset == Some(OffsetOrder::Unknown) && self.committed.is_some();
         let is_lost = self.order.kind != ReplayMode::Edit && self.payload_refs.is_gone(&letter)?;
         let is_dead = self.is_dead(&letter);
-        if let Some(why) = self
+        let obstacle = self
             .obstacle(&letter, is_dead)
             .or(is_lost.then_some(EVIDENCE_LOST))
             .or(has_moved.then_some("moved"))
-            .or(is_unordered.then_some(UNORDERED))
-        {
-            self.preview
-                .leave_out(why, || self.order.kind.name_of(&letter));
+            .or(is_unordered.then_some(UNORDERED));
+        // A list calls these overtaken too, and `--overtaken` must select them.
+        let is_judged = matches!(obstacle, None | Some(CLAIMED | MAX_REPLAYS))
+            && self.add_for_overtaking(&letter, obstacle, failover)?;
+        if let Some(why) = obstacle {
+            if !is_judged {
+                self.preview
+                    .leave_out(why, || self.order.kind.name_of(&letter));
+            }
             return Ok(());
         }
         // A copy in the input topic has its origin on the old cluster.
@@ -479,13 +514,7 @@ impl<'a> Planner<'a, '_> {
             format!("{} {}", letter.class(), letter.reason())
         };
         let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
-        self.has_unknown_keys |= if self.client.pipeline.policy.order.is_strict() {
-            self.order.kind == ReplayMode::Resend
-                || !self.stopping.contains(&(task, letter.id.clone()))
-        } else {
-            key.is_some() && known_to.is_none()
-        };
-
+        self.has_unknown_keys |= key.is_some() && known_to.is_none();
         if let Some(key) = key
             && by_offset == Some(OffsetOrder::Scanned)
         {
@@ -505,6 +534,37 @@ impl<'a> Planner<'a, '_> {
             is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),
         });
         Ok(())
+    }
+
+    /// Returns whether the record can be overtaken. `failover` is set if its origin may be older.
+    fn add_for_overtaking(
+        &mut self,
+        letter: &DeadLetter,
+        obstacle: Option<&'static str>,
+        failover: Option<LastFailover<'_>>,
+    ) -> Result<bool, DlqError> {
+        let policy = &self.client.pipeline.policy;
+        if !policy.order.stops_overtaken_replays() || self.overtaking.tails.is_stop(letter) {
+            return Ok(false);
+        }
+        let mut key = self.versions.order_key(letter);
+        if key.is_none() && letter.text(&name::PAYLOAD_REF).is_some() {
+            let whole = RecordReader::new(self.client).with_payload(letter.clone())?;
+            key = whole.and_then(|whole| self.versions.order_key(&whole));
+        }
+        let is_on_mirror = failover.is_some();
+        let Some(key) = key else {
+            return Ok(false);
+        };
+        if let Some(record) = self.overtaking.add(policy, (letter, &key), is_on_mirror) {
+            record.obstacle = obstacle;
+            let is_own_origin = self.committed.is_some() && letter.id.origin == letter.place;
+            record.name = (!is_own_origin).then(|| self.order.kind.name_of(letter).into());
+            if let Some(failover) = failover.filter(|_| record.is_sought()) {
+                self.sought.add(failover, &key, letter);
+            }
+        }
+        Ok(true)
     }
 
     fn edit(&mut self, letter: &DeadLetter, edited: &[u8]) -> Result<(), DlqError> {
@@ -535,7 +595,7 @@ impl<'a> Planner<'a, '_> {
     }
 
     fn has_changed(&self, case: &Case) -> bool {
-        self.is_resumed && may_have_changed_since(case, self.now)
+        self.remainder.is_some() && may_have_changed_since(case, self.now)
     }
 
     fn note_dead(&mut self, letter: &DeadLetter) {
@@ -590,13 +650,12 @@ impl<'a> Planner<'a, '_> {
             ("finished", case.state.is_finished()),
             ("replaying", case.state == State::Replaying),
             (
-                "claimed",
+                CLAIMED,
                 case.owner(self.now).is_some_and(|owner| owner != self.by),
             ),
             (
-                "max-replays",
-                self.committed.is_none()
-                    && letter.replays() >= self.client.pipeline.policy.dead_letters.max_replays,
+                MAX_REPLAYS,
+                letter.has_max_replays && !self.order.options.ignore_max_replays,
             ),
             (
                 "bad-header-name",
@@ -625,22 +684,106 @@ impl<'a> Planner<'a, '_> {
             .map(|(why, _)| why)
     }
 
-    fn finish(mut self, at: Timestamp, topic: &TopicName) -> Result<ReplayPlan<'a>, DlqError> {
-        let places = self.sought.run(self.client, &mut self.versions)?;
+    /// Ends the scan with its error, or searches the source for the records that need it.
+    fn search(&mut self) -> Result<Places, DlqError> {
+        let sought = mem::replace(&mut self.sought, PlaceSearch::new());
+        let places = sought.run(self.client, &mut self.versions)?;
         self.versions.check_decoded()?;
-        self.failed?;
+        mem::replace(&mut self.failed, Ok(()))?;
+        self.overtaking.search(self.client, &places)?;
+        Ok(places)
+    }
+
+    /// The records that are overtaken although all others are sent.
+    fn overtaken(&self) -> BTreeSet<ReadAt> {
+        let schedule = self.overtaking.schedule(|record| record.obstacle.is_none());
+        schedule.overtaken
+    }
+
+    fn sends_overtaken(&self) -> bool {
+        let order = &self.client.pipeline.policy.order;
+        self.order.options.is_forced(order)
+    }
+
+    /// Applies `--overtaken` and `--send-overtaken` to the records of `topic`.
+    fn leave_out_overtaken(&mut self, topic: &TopicName) {
+        let overtaken = self.overtaken();
+        let sends = self.sends_overtaken();
+        let is_only = self.order.filter.overtaken;
+        if is_only {
+            self.preview.matched = u64::try_from(overtaken.len()).unwrap_or(u64::MAX);
+            self.preview.left_out.clear();
+            self.preview.left_out_first.clear();
+            self.has_closed = false;
+        }
+        self.candidates.retain(|candidate| {
+            if overtaken.contains(&candidate.read_at()) {
+                sends
+            } else {
+                !is_only
+            }
+        });
+        for record in self.overtaking.records() {
+            let why = match overtaken.contains(&record.at) {
+                true if !sends => Some(OVERTAKEN),
+                false if is_only => None,
+                true | false => record.obstacle,
+            };
+            let (partition, offset) = record.at;
+            let name = || match &record.name {
+                Some(name) => name.to_string(),
+                None => format!("{topic}/{partition}/{offset}"),
+            };
+            if let Some(why) = why {
+                self.preview.leave_out(why, name);
+            }
+        }
+    }
+
+    /// Applies the limit, and leaves out the records that need one which is beyond it.
+    fn limit(&mut self) -> Schedule {
+        let mut limit = self.order.options.limit;
+        if let Some(remainder) = &self.remainder {
+            self.candidates
+                .retain(|candidate| remainder.contains(candidate.read_at()));
+            limit = Some(remainder.count);
+        }
+        keep_oldest(&mut self.candidates, limit, &mut self.preview);
+        let mut sent = Vec::from_iter(self.candidates.iter().map(Candidate::read_at));
+        sent.sort_unstable();
+        let is_sent = |at: &ReadAt| sent.binary_search(at).is_ok();
+        let schedule = self.overtaking.schedule(|record| is_sent(&record.at));
+        let overtaken = schedule.overtaken.iter().filter(|at| is_sent(at)).count();
+        let overtaken = u64::try_from(overtaken).unwrap_or(u64::MAX);
+        if self.sends_overtaken() {
+            self.preview.sent_overtaken = overtaken;
+        } else if overtaken > 0 {
+            self.candidates
+                .retain(|candidate| !schedule.overtaken.contains(&candidate.read_at()));
+            *self.preview.left_out.entry(LIMIT).or_default() += overtaken;
+        }
+        schedule
+    }
+
+    fn finish(mut self, at: Timestamp, topic: &TopicName) -> Result<ReplayPlan<'a>, DlqError> {
+        let places = self.search()?;
+        let unranked = mem::replace(
+            &mut self.unranked,
+            Unranked::new(self.client, self.order.kind),
+        );
+        let predictions = unranked.predict(self.client, &places)?;
+        apply_predictions(&mut self.candidates, &predictions, &mut self.preview);
+        self.leave_out_overtaken(topic);
+        let schedule = self.limit();
         let Self {
             client,
             order,
             rules,
-            mut candidates,
+            candidates,
             groups,
             mut preview,
             ..
         } = self;
-        let predictions = self.unranked.predict(client, &places)?;
-        apply_predictions(&mut candidates, &predictions, &mut preview);
-        keep_oldest(&mut candidates, order.options.limit, &mut preview);
         let mut chosen = BTreeMap::<_, VecDeque<_>>::new();
         let mut counts = BTreeMap::<u32, u64>::new();
         let mut orders = BTreeMap::new();
@@ -680,6 +823,7 @@ impl<'a> Planner<'a, '_> {
                 &policy.order,
                 order.options.force_version,
                 self.has_unknown_keys,
+                preview.sent_overtaken,
             )
         } else {
             None
@@ -697,12 +841,7 @@ impl<'a> Planner<'a, '_> {
             preview.refusal.take(),
             self.edit_refusal.clone(),
             (preview.matched == 0).then(|| "nothing matches\nhint: redrive dlq groups --state any".to_owned()),
-            (preview.to_send == 0 && preview.left_out.contains_key(HISTORY_LOST)).then(|| {
-                "the history of these cases is lost, so they may already be replayed or closed\n\
-                 hint: check the audit topic, then pass --ignore-lost-history"
-                    .to_owned()
-            }),
-            (preview.to_send == 0).then(|| format!("all {} matching records are excluded{reopen}", preview.matched)),
+            (preview.to_send == 0).then(|| all_excluded(preview.matched, &preview.left_out) + reopen),
             (unknown > 0 && !policy.verifies() && !order.options.verified).then(|| {
                 format!(
                     "`{unknown}` of them are of class `unknown`: the handler may already have processed them\n\
@@ -714,7 +853,7 @@ impl<'a> Planner<'a, '_> {
         Ok(ReplayPlan {
             preview,
             digest: Digest::of(&chosen),
-            feed: PlanReader::new(topic.clone(), order.kind, chosen, places),
+            feed: PlanReader::new(topic.clone(), order.kind, chosen, places, schedule),
             predictor: Predictor::new(client, self.versions, orders),
             at,
             value: self.value,
@@ -761,7 +900,7 @@ fn keep_oldest(candidates: &mut Vec<Candidate>, limit: Option<u64>, preview: &mu
         candidates.sort_unstable_by_key(|candidate| candidate.offset);
         preview
             .left_out
-            .insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
+            .insert(LIMIT, u64::try_from(beyond).unwrap_or(u64::MAX));
     }
 }
 

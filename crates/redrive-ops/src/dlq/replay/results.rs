@@ -132,8 +132,10 @@ impl ReplayResults {
         }
         *self.counts.entry(result).or_default() += 1;
         self.filtered += u64::from(result == ReplayResult::Recovered && words == FILTERED_NOTE);
-        if matches!(result, ReplayResult::Failed | ReplayResult::Dropped)
-            && self.troubles.len() < MAX_LISTED
+        if matches!(
+            result,
+            ReplayResult::Failed | ReplayResult::Dropped | ReplayResult::Overtaken
+        ) && self.troubles.len() < MAX_LISTED
         {
             self.troubles
                 .push(format!("{subject} {}: {words}", result.as_str()));

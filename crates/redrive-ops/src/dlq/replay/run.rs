@@ -10,7 +10,8 @@ use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::feed::PlanReader;
 use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobStore, JobTable};
-use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST, REFUSED, Replayer};
+use crate::dlq::replay::left_out::{CHANGED, EVIDENCE_LOST, REFUSED};
+use crate::dlq::replay::plan::Replayer;
 use crate::dlq::replay::results::{MAX_LISTED, ReplayResults};
 use crate::dlq::replay::throttle::Throttle;
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy};
@@ -137,7 +138,12 @@ impl<'a> Replayer<'a> {
         let plan = self.plan(order, &action.actor.by)?;
         AuditLog::new(self.client).check_digest(action, order.digest.as_ref(), &plan.digest)?;
         if let Some(why) = &plan.preview.refusal {
-            return Err(AuditLog::new(self.client).refuse(action, why));
+            let error = AuditLog::new(self.client).refuse(action, why);
+            return Err(if plan.preview.overtaken() > 0 {
+                DlqError::Overtaken(error.to_string())
+            } else {
+                error
+            });
         }
         let job = Job {
             pipeline: self.client.pipeline.name.clone(),
@@ -378,7 +384,7 @@ impl<'a> Runner<'a> {
         } else {
             self.feed.ranges()
         };
-        self.job.sent_ahead = self.feed.sent_ahead(&left);
+        self.job.set_sent_runs(&self.feed.sent_ahead(&left));
         self.job.left = left.iter().map(ToString::to_string).collect();
         JobStore::new(self.client).entry("job", &self.id, &self.job)
     }

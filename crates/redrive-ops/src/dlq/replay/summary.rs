@@ -2,6 +2,7 @@
 
 use crate::dlq::no_call::NoCall;
 use crate::dlq::replay::job::Job;
+use crate::dlq::replay::left_out::OVERTAKEN;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::replay::ReplayResult;
 
@@ -11,6 +12,12 @@ impl Job {
     pub fn applied(&self) -> u64 {
         let recovered = self.count(ReplayResult::Recovered);
         recovered.saturating_sub(self.filtered)
+    }
+
+    /// The number of overtaken records, whether the plan has left them out or a worker.
+    pub fn overtaken(&self) -> u64 {
+        let left_out = self.left_out.get(OVERTAKEN).copied().unwrap_or(0);
+        left_out + self.count(ReplayResult::Overtaken)
     }
 
     /// A line for the applied records, and one for each cause of the other results.
@@ -33,6 +40,11 @@ impl Job {
             of(
                 ReplayResult::Dropped,
                 "another replay or an operator took their cases first, or they still wait for a retry",
+            ),
+            (
+                self.overtaken(),
+                OVERTAKEN,
+                "they were not handled, because a later record of their key may have taken effect",
             ),
             of(ReplayResult::Failed, "they are dead letters with new cases"),
         ];
@@ -73,6 +85,19 @@ mod tests {
             summary("done", &json!({"stale": 2, "recovered": 1}), 1),
             ["nothing was applied", "2 stale", "1 filtered"]
         );
+    }
+
+    #[test]
+    fn an_overtaken_record_fails_the_job_whoever_has_found_it() {
+        for (left_out, results) in [
+            (json!({"overtaken": 2}), json!({"recovered": 1})),
+            (json!({}), json!({"recovered": 1, "overtaken": 2})),
+        ] {
+            let job = json!({"state": "done", "left_out": left_out, "results": results});
+            let job: Job = serde_json::from_value(job).unwrap();
+            assert!(!job.is_success());
+            assert!(job.summary()[1].starts_with("2 overtaken: "));
+        }
     }
 
     #[test]

@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use super::{CaseChanges, SeenCases, keep_oldest, length};
+use super::{CaseChanges, Lookups, SeenCases, keep_oldest, length};
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
-use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
@@ -58,7 +57,7 @@ struct Search<'a> {
     cases_left: Vec<OffsetRange>,
     /// By task, the time since which all steps were read.
     cases_since: BTreeMap<Partition, Timestamp>,
-    payload_refs: PayloadRefChecker<'a>,
+    lookups: Lookups<'a>,
 }
 
 impl CaseReader<'_> {
@@ -82,7 +81,7 @@ impl CaseReader<'_> {
             changed: CaseChanges::default(),
             cases_left: self.case_ranges()?,
             cases_since: BTreeMap::new(),
-            payload_refs: PayloadRefChecker::new(self.client),
+            lookups: self.lookups(&left, filter),
         };
         let mut windows = Windows::new(rows);
         loop {
@@ -93,6 +92,9 @@ impl CaseReader<'_> {
                     .collect(),
             );
             if window.is_empty() {
+                if search.lookups.marker.is_none() {
+                    self.mark_overtaken(&mut search.page.letters);
+                }
                 return Ok(search.page);
             }
             search.read(window)?;
@@ -205,12 +207,10 @@ impl Search<'_> {
     /// Adds a dead letter to the page if its case matches. Of several copies only the last counts,
     /// so that all pages agree on the place of a case.
     fn add(&mut self, letter: DeadLetter) {
-        let Some(letter) = self.reader.with_matching_case(
-            &self.changed,
-            letter,
-            self.filter,
-            &mut self.payload_refs,
-        ) else {
+        let Some(letter) =
+            self.reader
+                .with_matching_case(&self.changed, letter, self.filter, &mut self.lookups)
+        else {
             return;
         };
         let place = Cursor::of(&letter);

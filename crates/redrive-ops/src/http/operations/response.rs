@@ -150,7 +150,7 @@ impl From<DlqError> for ApiError {
         let code = match error {
             DlqError::Input(_) => ErrorCode::InvalidRequest,
             DlqError::LaterVersions(_) => ErrorCode::LaterVersionsWait,
-            DlqError::Refused(_) => ErrorCode::Refused,
+            DlqError::Refused(_) | DlqError::Overtaken(_) => ErrorCode::Refused,
             DlqError::SelectionChanged(_) => ErrorCode::SelectionChanged,
             DlqError::NotFound(_) => ErrorCode::NotFound,
             DlqError::Kafka(OpsError::TimeLimit { .. }) => ErrorCode::ScanTimeout,

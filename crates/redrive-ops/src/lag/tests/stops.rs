@@ -49,7 +49,7 @@ fn a_heartbeat_has_the_case_of_a_stopped_key_but_not_the_key() {
 fn the_report_has_the_oldest_keys_of_all_workers() {
     let [late, early] = [3..11, 0..3].map(|times| worker(times).stopped_keys);
     let workers = [late, StopSummary::default(), early];
-    let all = StoppedKeys::of(workers.iter(), Timestamp::from_millis(2_000)).unwrap();
+    let all = StoppedKeys::of(workers.iter(), 3, Timestamp::from_millis(2_000)).unwrap();
     assert_eq!((all.count, all.waiting), (11, 22));
     assert!(all.oldest.iter().map(|key| key.since).eq(0..10));
     assert_eq!(json!(all.oldest[0])["age_seconds"], 2.0);
@@ -67,6 +67,18 @@ fn a_stopped_key_needs_attention_at_once_with_no_record_and_no_case_left() {
     assert_eq!(
         problem["explanation"],
         "case `in/0/5#1` has stopped its key for 2s, with 0 records behind it; replay or close the case"
+    );
+}
+
+#[test]
+fn a_stop_that_has_used_its_replays_names_the_limit_and_the_ways_out() {
+    let explanation = |number| {
+        let lag = after(&format!("strict, stop-key in/0/5#{number} 0 0, wait 2")).lag;
+        json!(rank(&[lag])[0])["explanation"].to_string()
+    };
+    assert!(!explanation(3).contains("max-replays"));
+    assert!(
+        explanation(4).contains("`max-replays`, so replay it with --ignore-max-replays, or close")
     );
 }
 

@@ -1,5 +1,6 @@
 //! Lists, groups, exports and shows dead letters.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
@@ -80,6 +81,8 @@ pub(in crate::http::operations) struct Selection {
     /// The same filter with absolute times, which excludes later dead letters.
     filter: FilterArgs,
     total: u64,
+    /// How many of them have each value of `overtaken`.
+    overtaken: BTreeMap<String, u64>,
     /// The 100 largest by detail.
     groups: Vec<Group>,
     /// The newest 50.
@@ -154,11 +157,16 @@ pub(in crate::http::operations) fn select(
     let filter = pinned.read(AWAITING, client.now())?;
     let mut groups = CaseReader::new(client).groups(&filter)?;
     let by_detail = groups.by.remove(GroupKind::Detail.as_str());
+    let by_overtaken = groups.by.remove(GroupKind::Overtaken.as_str());
+    let by_overtaken = by_overtaken.into_iter().flatten();
     let page = CaseReader::new(client).newest(&filter, DEFAULT_ROWS, None)?;
     let line = |letter| RecordReader::new(client).view(letter, Redaction::Hidden);
     Ok(Selection {
         filter: pinned,
         total: groups.total,
+        overtaken: by_overtaken
+            .map(|group| (group.name, group.count))
+            .collect(),
         groups: by_detail.into_iter().flatten().take(MAX_LISTED).collect(),
         letters: page.letters.iter().map(line).collect(),
     })

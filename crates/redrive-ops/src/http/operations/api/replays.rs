@@ -12,7 +12,8 @@ use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::replay::forecast::DryRun;
 use crate::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
-use crate::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
+use crate::dlq::replay::left_out::describe_skip_reason;
+use crate::dlq::replay::plan::{Preview, Replayer};
 use crate::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
 use crate::dlq::view::BytesInput;
 use crate::error::DlqError;
@@ -101,6 +102,8 @@ pub(in crate::http::operations) struct JobView {
     results: BTreeMap<String, u64>,
     /// The records for which the handler has succeeded, or that were returned to their consumer.
     applied: u64,
+    /// The records that were not handled because they are overtaken, in `left_out` or in `results`. Their cases are open.
+    overtaken: u64,
     /// For display: a line for the applied records, and one for each cause of the other results.
     summary: Vec<String>,
     left_out: BTreeMap<String, u64>,
@@ -295,6 +298,7 @@ impl JobView {
             success: job.is_success(),
             under_way: job.in_flight(),
             applied: job.applied(),
+            overtaken: job.overtaken(),
             summary: job.summary(),
             filter: filter_for_role(context.role, &job.order.filter, context.mask()),
             id: job.id,

@@ -1,0 +1,272 @@
+//! Reads what the workers have stored about overtaken cases, under the orders `key` and `strict`.
+//!
+//! It keeps only the tails and the stops of the state topic, and never reads the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use strum::IntoStaticStr;
+use utoipa::ToSchema;
+
+use crate::client::PipelineClient;
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::versions::Versions;
+use crate::error::DlqError;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::operator::case::CaseId;
+use redrive_core::record::Record;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Offset, Partition};
+use redrive_core::state::StateEntry;
+use redrive_core::state::guard::{KeyHash, KeyHasher};
+use redrive_core::state::tail::{OrderEpoch, Place, Standing, Tail, standing};
+use redrive_kafka::client::random;
+
+/// Whether a later record of its key may have taken effect, as far as a list can tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema, IntoStaticStr)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum Overtaken {
+    Yes,
+    /// Only by a later dead letter of its key. A replay that also sends that one needs no option.
+    UnlessTogether,
+    /// Only the dry run of a replay can tell, because it searches the source.
+    Unknown,
+}
+
+/// What the state says about a record that it covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tracked {
+    Clear,
+    /// It is clear if its job also sends the record with this offset.
+    ClearWith(Offset),
+    Overtaken,
+}
+
+/// The epochs, tails and stops of some tasks.
+pub(super) struct Tails {
+    hasher: KeyHasher,
+    epochs: BTreeMap<Partition, OrderEpoch>,
+    tails: BTreeMap<(Partition, KeyHash), Tail>,
+    /// The case that stops each key.
+    stops: BTreeMap<(Partition, KeyHash), CaseId>,
+    /// The same cases. A dead letter may not show the key that it stops.
+    stopping: BTreeSet<(Partition, CaseId)>,
+}
+
+/// Sets [`DeadLetter::overtaken`].
+pub(super) struct Marker<'a> {
+    tails: Tails,
+    versions: Versions<'a>,
+}
+
+impl Overtaken {
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    pub const fn explanation(self) -> &'static str {
+        match self {
+            Self::Yes => "a later record of its key may have taken effect",
+            Self::UnlessTogether => {
+                "a later dead letter of its key may have taken effect; replay them in one command"
+            }
+            Self::Unknown => {
+                "only the dry run of `dlq replay` can tell, because it searches the source"
+            }
+        }
+    }
+}
+
+impl Tails {
+    /// Covers no record.
+    pub(super) fn empty() -> Self {
+        Self {
+            hasher: KeyHasher::new(random()),
+            epochs: BTreeMap::new(),
+            tails: BTreeMap::new(),
+            stops: BTreeMap::new(),
+            stopping: BTreeSet::new(),
+        }
+    }
+
+    /// Call it after fetching the ranges of the dead letters. A dead letter whose tail is missing
+    /// counts as overtaken.
+    pub(super) fn read(client: &PipelineClient, tasks: &[Partition]) -> Result<Self, DlqError> {
+        let pipeline = &client.pipeline;
+        let order = &pipeline.policy.order;
+        let mut tails = Self::empty();
+        if tasks.is_empty() || !order.stops_overtaken_replays() {
+            return Ok(tails);
+        }
+        let mut ranges = client.logs.ranges(&pipeline.state.name)?;
+        ranges.retain(|range| tasks.contains(&range.partition));
+        let marks = client
+            .logs
+            .committed(&pipeline.source, tasks.iter().copied())?;
+        for (task, (_, mark)) in marks {
+            let epoch = mark.and_then(|mark| mark.order_epoch);
+            tails.epochs.extend(epoch.map(|epoch| (task, epoch)));
+        }
+        client
+            .logs
+            .read_all(&ranges, |task, record| tails.take(order, task, &record))?;
+        Ok(tails)
+    }
+
+    /// Under `strict`, the dead letter that stops its key cannot be overtaken.
+    pub(super) fn is_stop(&self, letter: &DeadLetter) -> bool {
+        self.stopping.contains(&(letter.task, letter.id.clone()))
+    }
+
+    /// The offset of a record and its standing. `None` if the source must be searched.
+    pub(super) fn judge(&self, letter: &DeadLetter, key: &[u8]) -> Option<(Offset, Tracked)> {
+        let place: Place = letter.parsed(&name::ORDER_PLACE)?;
+        let epoch = self.epochs.get(&letter.task).copied();
+        let tail = self.tails.get(&(letter.task, self.hasher.hash(key)));
+        let tracked = match standing(Some(place), epoch, tail, None) {
+            Standing::Untracked => return None,
+            Standing::Clear => Tracked::Clear,
+            Standing::Overtaken => tail
+                // A floor beyond the last dead letter is no record that a job can send.
+                .and_then(|tail| tail.floor.filter(|floor| *floor <= tail.last))
+                .filter(|floor| standing(Some(place), epoch, tail, Some(*floor)) == Standing::Clear)
+                .map_or(Tracked::Overtaken, Tracked::ClearWith),
+        };
+        Some((place.offset, tracked))
+    }
+
+    fn take(&mut self, order: &OrderPolicy, task: Partition, record: &Record) {
+        let entry = StateEntry::read(record.key.as_deref(), record.value.as_deref());
+        if let Ok(StateEntry::Tail { key, tail }) = entry {
+            let key = (task, self.hasher.hash(key));
+            match tail {
+                Some(tail) => self.tails.insert(key, tail),
+                None => self.tails.remove(&key),
+            };
+        } else if let Ok(StateEntry::Stop { key, stop }) = entry
+            && order.is_strict()
+        {
+            let key = self.hasher.hash(key);
+            if let Some(before) = self.stops.remove(&(task, key)) {
+                self.stopping.remove(&(task, before));
+            }
+            if let Some(stop) = stop {
+                self.stopping.insert((task, stop.case.clone()));
+                self.stops.insert((task, key), stop.case);
+            }
+        }
+    }
+}
+
+impl<'a> Marker<'a> {
+    /// `None` if no case of the pipeline can be overtaken.
+    pub(super) fn read(client: &'a PipelineClient, tasks: &[Partition]) -> Option<Self> {
+        client
+            .pipeline
+            .policy
+            .order
+            .stops_overtaken_replays()
+            .then(|| Self {
+                // A caller without access to the state or the group can still list dead letters.
+                tails: Tails::read(client, tasks).unwrap_or_else(|_| Tails::empty()),
+                versions: Versions::empty(client),
+            })
+    }
+
+    pub(super) fn mark(&mut self, letter: &mut DeadLetter) {
+        if !letter.awaits_replay() || self.tails.is_stop(letter) {
+            return;
+        }
+        letter.overtaken = match self.versions.order_key(letter) {
+            Some(key) => match self.tails.judge(letter, &key) {
+                Some((_, Tracked::Clear)) => None,
+                Some((_, Tracked::ClearWith(_))) => Some(Overtaken::UnlessTogether),
+                Some((_, Tracked::Overtaken)) => Some(Overtaken::Yes),
+                None => Some(Overtaken::Unknown),
+            },
+            // Its key may be in the source record, or in a value whose schema is unavailable.
+            None => {
+                let is_partial = letter.text(&name::PAYLOAD_REF).is_some();
+                (is_partial || self.versions.check_decoded().is_err()).then_some(Overtaken::Unknown)
+            }
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::record::{header, record};
+    use redrive_core::config::policy::OrderMode;
+    use redrive_core::record::position::TopicName;
+    use redrive_core::state::tail::tail_key;
+    use redrive_core::state::{Stop, stop_key};
+    use redrive_core::time::Timestamp;
+
+    const TASK: Partition = Partition(0);
+    const AT: Timestamp = Timestamp::from_millis(0);
+
+    fn tails(mode: OrderMode, entries: Vec<(Bytes, Option<Bytes>)>) -> Tails {
+        let order = OrderPolicy::from(mode);
+        let mut tails = Tails::empty();
+        tails.epochs.insert(TASK, OrderEpoch(7));
+        for (key, value) in entries {
+            tails.take(&order, TASK, &record(AT, Some(key), value, Vec::new()));
+        }
+        tails
+    }
+
+    fn letter(place: &str, case: &str) -> DeadLetter {
+        let headers = vec![header(name::ORDER_PLACE, place), header(name::CASE, case)];
+        DeadLetter::new(
+            &TopicName::new("dlq"),
+            TASK,
+            record(AT, None, None, headers),
+        )
+    }
+
+    fn tail(key: &str, floor: i64) -> (Bytes, Option<Bytes>) {
+        let tail = Tail {
+            epoch: OrderEpoch(7),
+            first: Offset(3),
+            last: Offset(9),
+            floor: Some(Offset(floor)),
+            at: AT,
+        };
+        (tail_key(key.as_bytes()), Some(tail.to_bytes()))
+    }
+
+    #[test]
+    fn a_dead_letter_is_judged_by_the_last_tail_of_its_key() {
+        let deleted = (tail_key(b"healed"), None);
+        let entries = vec![tail("k", 5), tail("busy", 12), tail("healed", 3), deleted];
+        let tails = tails(OrderMode::Key, entries);
+        let judged = |key: &str, place| {
+            let judged = tails.judge(&letter(place, "s/0/1#1"), key.as_bytes());
+            judged.map(|(_, tracked)| tracked)
+        };
+        assert_eq!(judged("k", "7/5"), Some(Tracked::Clear));
+        assert_eq!(judged("k", "7/3"), Some(Tracked::ClearWith(Offset(5))));
+        assert_eq!(judged("k", "7/2"), Some(Tracked::Overtaken));
+        assert_eq!(judged("busy", "7/9"), Some(Tracked::Overtaken));
+        assert_eq!(judged("healed", "7/9"), Some(Tracked::Overtaken));
+        assert_eq!(judged("k", "6/5"), None);
+    }
+
+    #[test]
+    fn only_the_current_case_of_a_stop_is_exempt_and_only_under_strict() {
+        let stop = |case: &str| {
+            let case = case.parse().unwrap();
+            (stop_key(b"k"), Some(Stop { case, since: AT }.to_bytes()))
+        };
+        let exempt = |mode| {
+            let tails = tails(mode, vec![stop("s/0/1#1"), stop("s/0/1#2")]);
+            ["s/0/1#1", "s/0/1#2"].map(|case| tails.is_stop(&letter("", case)))
+        };
+        assert_eq!(exempt(OrderMode::Strict), [false, true]);
+        assert_eq!(exempt(OrderMode::Key), [false, false]);
+    }
+}

@@ -1,0 +1,55 @@
+//! The two ways to resolve overtaken records, as commands to paste.
+
+use std::io::{self, Write};
+
+use crate::cli::context::DlqContext;
+use redrive_ops::dlq::filter::FilterArgs;
+use redrive_ops::dlq::replay::{ReplayMode, ReplaySpec};
+use redrive_ops::error::DlqError;
+
+/// A line for each way on from a replay of `order`. The commands are dry runs.
+fn ways_on(order: &ReplaySpec, context: &DlqContext) -> Vec<String> {
+    let cases = context.arguments(&FilterArgs {
+        overtaken: true,
+        ..order.filter.clone()
+    });
+    let filter = context.arguments(&order.filter);
+    let (command, mut arguments) = match order.kind {
+        ReplayMode::Replay => ("dlq replay", cases.clone()),
+        ReplayMode::Edit => ("dlq edit --value FILE", filter),
+        ReplayMode::Resend if order.options.all => ("resend --all", filter),
+        ReplayMode::Resend => ("resend", filter),
+    };
+    arguments.extend(order.options.confirmations().map(str::to_owned));
+    arguments.push("--send-overtaken".to_owned());
+    let send = context.command(command, &arguments);
+    let other = if order.kind == ReplayMode::Resend {
+        "if they are states: resend up to the end of the source, which also sends the later records"
+            .to_owned()
+    } else {
+        let close = context.command("dlq close --as stale --note overtaken", &cases);
+        format!("if they are states, close their cases: {close}")
+    };
+    vec![
+        format!("if the overtaken records are events, send them anyway: {send}"),
+        other,
+    ]
+}
+
+pub(super) fn print_ways_on(
+    order: &ReplaySpec,
+    context: &DlqContext,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let ways = ways_on(order, context);
+    ways.iter().try_for_each(|way| writeln!(out, "{way}"))
+}
+
+/// Adds the ways on to a refusal that overtaken records have caused.
+pub(super) fn with_ways_on(error: DlqError, order: &ReplaySpec, context: &DlqContext) -> DlqError {
+    if let DlqError::Overtaken(why) = error {
+        let ways = ways_on(order, context).join("\nhint: ");
+        return DlqError::Overtaken(format!("{why}\nhint: {ways}"));
+    }
+    error
+}
