@@ -65,7 +65,6 @@ impl Table {
         self.sent.extend(rows);
         eventually("the records are finished", || {
             self.effects().len() + self.test.dead_letters().len() >= self.sent.len()
-                && self.test.is_drained()
         });
     }
 

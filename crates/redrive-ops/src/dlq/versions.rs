@@ -12,6 +12,7 @@ use redrive_core::admission::{BlockedBy, KeyView};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{OrderKey, Source};
 use redrive_core::ingest;
+use redrive_core::operator::case::CaseId;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::Envelope;
@@ -24,7 +25,7 @@ use redrive_core::state::guard::{
     Entry, KeyHash, KeyHasher, Precision, SourcePosition, Version, fingerprint,
 };
 use redrive_core::state::source_scan::is_scannable;
-use redrive_core::state::{Attempts, Keys, OffsetBase, Stop};
+use redrive_core::state::{Attempts, Keys, OffsetBase, StateEntry, Stop};
 use redrive_core::time::Timestamp;
 use redrive_kafka::client::random;
 use redrive_topology::model::Pipeline;
@@ -55,12 +56,30 @@ pub(super) enum OffsetOrder {
 impl<'a> Versions<'a> {
     /// Reads the state topic if the pipeline has a guard or holds records.
     pub(super) fn read(client: &'a PipelineClient) -> Result<Self, DlqError> {
+        Self::read_keys(client, |_| true)
+    }
+
+    /// As [`Self::read`], but keeps the held records, blockers, stops and tails of only some keys.
+    pub(super) fn read_keys(
+        client: &'a PipelineClient,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<Self, DlqError> {
         let order = &client.pipeline.policy.order;
         let mut versions = Self::empty(client);
         if order.keeps_state() {
             client.logs.read_all(
                 &client.logs.ranges(&client.pipeline.state.name)?,
                 |task, record| {
+                    if let Ok(
+                        StateEntry::Held { key, .. }
+                        | StateEntry::Blockers { key, .. }
+                        | StateEntry::Stop { key, .. }
+                        | StateEntry::Tail { key, .. },
+                    ) = StateEntry::read(record.key.as_deref(), None)
+                        && !is_wanted(key)
+                    {
+                        return;
+                    }
                     // An unreadable record holds no version.
                     let _ = versions.of_task(task).take_record(
                         record.offset,

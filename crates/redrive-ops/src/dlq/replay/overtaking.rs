@@ -24,10 +24,12 @@ pub(super) type ReadAt = (Partition, Offset);
 
 /// The records of a plan that can be overtaken.
 pub(super) struct Overtaking {
-    pub(super) tails: Tails,
+    tails: Tails,
     hasher: KeyHasher,
     /// In the order of [`Keyed::rank`], from the search on.
     records: Vec<Keyed>,
+    /// The keys of the dead letters that stop them. Those are not among the records.
+    stopped: BTreeSet<KeyHash>,
 }
 
 /// A record with an order key.
@@ -87,16 +89,22 @@ impl Overtaking {
             tails,
             hasher: KeyHasher::new(random()),
             records: Vec::new(),
+            stopped: BTreeSet::new(),
         }
     }
 
-    /// Adds a record. `is_on_mirror` means that its origin may be of the cluster before a failover.
+    /// Adds a record, unless it stops its key. `is_on_mirror` means that its origin may be of the
+    /// cluster before a failover.
     pub(super) fn add(
         &mut self,
         policy: &Policy,
         (letter, key): (&DeadLetter, &[u8]),
         is_on_mirror: bool,
     ) -> Option<&mut Keyed> {
+        if self.tails.is_stop(letter) {
+            self.stopped.insert(self.hasher.hash(key));
+            return None;
+        }
         let position = letter.position();
         let (offset, basis) = match self.tails.judge(letter, key) {
             Some((offset, tracked)) => (offset, Basis::Tracked(tracked)),
@@ -124,6 +132,13 @@ impl Overtaking {
 
     pub(super) fn records(&self) -> &[Keyed] {
         &self.records
+    }
+
+    /// Whether a record with this key was added. Call it after [`Self::search`].
+    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+        let key = self.hasher.hash(key);
+        let found = self.records.binary_search_by_key(&key, |record| record.key);
+        found.is_ok() || self.stopped.contains(&key)
     }
 
     /// Reads the source from the oldest untracked record to its end. Call it before

@@ -269,7 +269,12 @@ impl<'a> Replayer<'a> {
         at: Timestamp,
         resumed: Option<&Job>,
     ) -> Result<ReplayPlan<'a>, DlqError> {
-        let mut planner = Planner::new(self.client, order, by, at, Versions::read(self.client)?)?;
+        let versions = if self.client.pipeline.policy.order.is_guarded() {
+            Versions::read(self.client)?
+        } else {
+            Versions::empty(self.client)
+        };
+        let mut planner = Planner::new(self.client, order, by, at, versions)?;
         let filter = planner.filter(resumed)?;
         planner.remainder = resumed.map(Remainder::of);
         if order.kind != ReplayMode::Resend {
@@ -544,7 +549,7 @@ impl<'a, 'b> Planner<'a, 'b> {
         failover: Option<LastFailover<'_>>,
     ) -> Result<bool, DlqError> {
         let policy = &self.client.pipeline.policy;
-        if !policy.order.stops_overtaken_replays() || self.overtaking.tails.is_stop(letter) {
+        if !policy.order.stops_overtaken_replays() {
             return Ok(false);
         }
         let mut key = self.versions.order_key(letter);
@@ -556,13 +561,14 @@ impl<'a, 'b> Planner<'a, 'b> {
         let Some(key) = key else {
             return Ok(false);
         };
-        if let Some(record) = self.overtaking.add(policy, (letter, &key), is_on_mirror) {
-            record.obstacle = obstacle;
-            let is_own_origin = self.committed.is_some() && letter.id.origin == letter.place;
-            record.name = (!is_own_origin).then(|| self.order.kind.name_of(letter).into());
-            if let Some(failover) = failover.filter(|_| record.is_sought()) {
-                self.sought.add(failover, &key, letter);
-            }
+        let Some(record) = self.overtaking.add(policy, (letter, &key), is_on_mirror) else {
+            return Ok(false);
+        };
+        record.obstacle = obstacle;
+        let is_own_origin = self.committed.is_some() && letter.id.origin == letter.place;
+        record.name = (!is_own_origin).then(|| self.order.kind.name_of(letter).into());
+        if let Some(failover) = failover.filter(|_| record.is_sought()) {
+            self.sought.add(failover, &key, letter);
         }
         Ok(true)
     }
@@ -775,6 +781,11 @@ impl<'a, 'b> Planner<'a, 'b> {
         apply_predictions(&mut self.candidates, &predictions, &mut self.preview);
         self.leave_out_overtaken(topic);
         let schedule = self.limit();
+        let mode = &self.client.pipeline.policy.order;
+        if mode.stops_overtaken_replays() && !self.candidates.is_empty() {
+            // Other keys can hold far more records than the plan has.
+            self.versions = Versions::read_keys(self.client, |key| self.overtaking.has_key(key))?;
+        }
         let Self {
             client,
             order,
