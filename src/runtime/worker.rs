@@ -15,6 +15,7 @@ use crate::runtime::limits::LimitDistributor;
 use crate::runtime::observer::Observer;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::calls::HandlerCalls;
+use crate::runtime::worker::decoder::Decoder;
 use crate::runtime::worker::fetch::{FetchResult, Fetcher};
 use crate::runtime::worker::heartbeat::HeartbeatPublisher;
 use crate::runtime::worker::isolation::IsolationHandle;
@@ -360,10 +361,7 @@ impl WorkerLoop {
             }
             WorkerMessage::Schemas => {
                 self.fetcher.on_schemas_fetched();
-                let loads = self.fetcher.decoder().decode_loads();
-                self.inputs.extend(loads.map(Input::DeferredLoaded));
-                let held = self.fetcher.decoder().decode_held();
-                self.inputs.extend(held.map(Input::HeldLoaded));
+                self.inputs.extend(self.fetcher.decoder().decode_reads());
             }
             WorkerMessage::Drain => self.drain()?,
         }
@@ -440,24 +438,17 @@ impl WorkerLoop {
             BackgroundResult::Position { epoch, loss } => self.on_position_lost(epoch, loss)?,
             BackgroundResult::End(end) => self.inputs.push_back(Input::EndOffset(end)),
             BackgroundResult::Held(held) => {
-                if self.epochs.is_current(held.partition, held.epoch) {
-                    let decoder = self.fetcher.decoder();
-                    decoder.add_held(held);
-                    self.inputs
-                        .extend(decoder.decode_held().map(Input::HeldLoaded));
-                }
+                self.decode(held.partition, held.epoch, |decoder| decoder.add_held(held));
             }
             BackgroundResult::Cases(cases) => self.inputs.push_back(Input::CasesLoaded(cases)),
             BackgroundResult::Record(record) => self.inputs.push_back(Input::RecordRead(record)),
             BackgroundResult::SourceScan(scan) => self.inputs.push_back(Input::SourceScanned(scan)),
             BackgroundResult::Expiry(keys) => self.inputs.push_back(Input::ExpiryScanned(keys)),
             BackgroundResult::Deferred(load) => {
-                if self.epochs.is_current(load.partition, load.epoch) {
-                    let decoder = self.fetcher.decoder();
-                    decoder.add_load(load);
-                    self.inputs
-                        .extend(decoder.decode_loads().map(Input::DeferredLoaded));
-                }
+                self.decode(load.partition, load.epoch, |decoder| decoder.add_load(load));
+            }
+            BackgroundResult::RetryScan(scan) => {
+                self.decode(scan.partition, scan.epoch, |decoder| decoder.add_scan(scan));
             }
             BackgroundResult::ExpiryScanFailed { partition, detail } => {
                 event::state::expiry_scan_failed(self.reporter.telemetry(), partition, &detail);
@@ -569,6 +560,15 @@ impl WorkerLoop {
     }
 
     /// Reports what a restore found, and passes it on unless the task has been closed since.
+    /// Passes a background read to the engine once its records are decoded.
+    fn decode(&mut self, partition: Partition, epoch: Epoch, add: impl FnOnce(&mut Decoder)) {
+        if self.epochs.is_current(partition, epoch) {
+            let decoder = self.fetcher.decoder();
+            add(decoder);
+            self.inputs.extend(decoder.decode_reads());
+        }
+    }
+
     fn on_restored(
         &mut self,
         task: RestoredTask,

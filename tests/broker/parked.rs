@@ -157,27 +157,17 @@ fn a_key_resumes_when_its_retry_copy_was_deleted() {
 }
 
 #[test]
-fn removing_order_blocks_a_task_with_held_records_and_restoring_it_loses_nothing() {
+fn without_an_order_the_held_records_are_handled_in_order_and_overtake_their_retry() {
     let parking = stopped();
     send(&parking, "k", &["c"]);
-    let without = parking
-        .draft
-        .clone()
-        .order("guard = 'none'")
-        .text(parking.kafka);
-    let (process, log) = Binary::run_captured(&without, 0);
-    eventually("the log reports why the task waits", || {
-        log.contents()
-            .contains("2 records were held under a different `order`")
-    });
+    let without = parking.draft.clone().order("guard = 'none'\n");
+    let process = Binary::run(&without.text(parking.kafka), 0);
+    assert_eq!(output_values(&parking, 3), ["a", "b", "c"]);
     assert_eq!(process.end().code(), Some(0));
 
-    let process = Binary::run_with_clock_skew(&parking.text, 0, AHEAD);
-    assert_eq!(output_values(&parking, 4), [FAILS, "a", "b", "c"]);
-    assert_eq!(process.end().code(), Some(0));
-    let _process = Binary::run(&without, 0);
     send(&parking, "k", &["d"]);
-    assert_eq!(output_values(&parking, 5)[4], "d");
+    let _process = Binary::run_with_clock_skew(&parking.text, 0, AHEAD);
+    assert_eq!(output_values(&parking, 5), ["a", "b", "c", FAILS, "d"]);
 }
 
 #[test]

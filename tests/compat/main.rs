@@ -11,6 +11,7 @@ use redrive_testkit::compat::release::Release;
 use redrive_testkit::compat::scenario;
 use redrive_testkit::{kafka as support, readback};
 
+mod default_order;
 mod growth;
 mod job_service;
 mod latest;
@@ -29,7 +30,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// Each scenario, with the first release that has its features.
-const SCENARIOS: [(&str, Release); 8] = [
+const SCENARIOS: [(&str, Release); 9] = [
     ("upgrade", Release::V0_1),
     ("latest", Release::V0_1),
     ("finished", Release::V0_2),
@@ -37,6 +38,7 @@ const SCENARIOS: [(&str, Release); 8] = [
     ("open-work", Release::V0_4),
     ("growth", Release::V0_4),
     ("strict", Release::V0_5),
+    ("default-order", Release::LATEST),
     ("mixed", Release::LATEST),
 ];
 
@@ -106,6 +108,7 @@ fn run(name: &str, release: Release, released: &Path) {
         }
         "growth" => growth::keys_move_beside_a_released_worker(released, current),
         "strict" => hand_over(&strict::a_key_stays_stopped_under_the_other_version),
+        "default-order" => default_order::only_the_keys_of_waiting_retries_wait(released, current),
         "mixed" => upgrade::both_versions_share_a_consumer_group(release, released, current),
         _ => unreachable!("`{name}` is not in SCENARIOS"),
     }

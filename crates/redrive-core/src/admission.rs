@@ -172,8 +172,9 @@ impl KeyView<'_> {
 impl BlockedBy {
     /// The retry among the blockers of a record's key.
     pub fn retry_in(blockers: &Blockers, envelope: &Envelope) -> Option<Self> {
-        let has_retry = !blockers.waiting.is_empty();
-        has_retry.then(|| Self::itself_if(blockers.waits(&input::position(envelope))))
+        blockers
+            .has_retries()
+            .then(|| Self::itself_if(blockers.waits(&input::position(envelope))))
     }
 
     pub const fn itself_if(is_own: bool) -> Self {

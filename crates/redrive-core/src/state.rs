@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub use applied::{Applied, applied_key};
 pub use attempts::{Attempts, EarlierFailure, Floor, GuardKey, StoredAttempts, late_value};
-pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key};
+pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key, retry_position};
 pub use earlier_bases::{EARLIER_BASES_KEY, EarlierBases};
 pub use forgotten::{FORGOTTEN_KEY, Forgotten};
 pub use held::{Held, TaskClock, clock_key, held_key, held_under, is_held_key};
@@ -18,7 +18,7 @@ pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
 pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState, base_on_mirror};
 pub use pause::{PAUSE_KEY, Pause};
-pub use restored::{OrderStart, has_unordered_retries};
+pub use restored::has_unordered_retries;
 pub use setting::Setting;
 pub use stop::{Stop, stop_key};
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};

@@ -401,6 +401,8 @@ pub(crate) struct Settled {
     pub(crate) read_from: ReadFrom,
     pub(crate) in_sequence: bool,
     pub(crate) is_filtered: bool,
+    /// Whether it is one of the retries that the blockers of its key only count.
+    pub(crate) is_unlisted: bool,
     /// Set only if the pipeline has a guard.
     pub(crate) effect: Option<Effect>,
     /// Set if it changes how a later tombstone of its key is ordered.

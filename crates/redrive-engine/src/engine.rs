@@ -28,6 +28,7 @@ use crate::memory::MemoryBudget;
 use crate::ordering::{expiry, gap, limits, orphan_check, release};
 use crate::outbox::{Outbox, Timer};
 use crate::output::Output;
+use crate::restore::order_change;
 use crate::tasks::Tasks;
 use crate::{commit, intake, ordering, restore};
 
@@ -218,7 +219,11 @@ fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>)
         }
         Input::DeferredLoaded(load) => {
             let task = tasks.current(load.partition, load.epoch)?;
-            intake::deferred::on_loaded(task, *load, dispatcher, cx);
+            if task.order_change.is_some() {
+                order_change::on_stored_loaded(task, *load, cx)?;
+            } else {
+                intake::deferred::on_loaded(task, *load, dispatcher, cx);
+            }
         }
         Input::SourcePartitions { count, asked_by } => {
             intake::source_limit::on_count(tasks, count, asked_by, cx);
@@ -237,6 +242,10 @@ fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>)
             lane,
             end,
         }) => ordering::on_end_offset(tasks.current(partition, epoch)?, lane, end, cx),
+        Input::HeldLoaded(held) if !cx.policy.order.holds() => {
+            let task = tasks.current(held.partition, held.epoch)?;
+            order_change::on_held_loaded(task, held.entries, dispatcher, cx)?;
+        }
         Input::HeldLoaded(LoadedHeld {
             partition,
             epoch,
@@ -252,6 +261,9 @@ fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>)
             epoch,
             found,
         }) => expiry::on_scanned(tasks.current(partition, epoch)?, found, cx),
+        Input::RetriesScanned(scan) => {
+            order_change::on_scanned(tasks.current(scan.partition, scan.epoch)?, *scan, cx)?;
+        }
         Input::SourceScanned(scan) => {
             let task = tasks.current(scan.partition, scan.epoch)?;
             ordering::source_index::on_scanned(task, *scan, cx)?;

@@ -17,7 +17,8 @@ use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::{TransactionId, TransactionResult};
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{
-    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
+    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, RetryScan,
+    TaskRestore,
 };
 
 #[cfg(doc)]
@@ -96,6 +97,8 @@ pub enum Input {
     ExpiryScanned(ExpiredKeys),
     /// Response to [`Output::ScanSource`].
     SourceScanned(Box<SourceScan>),
+    /// Response to [`Output::ScanRetries`].
+    RetriesScanned(Box<RetryScan>),
     /// Responses to [`Output::Handle`]. Each task advances once for all of them.
     Handled(Vec<(DeliveryId, Outcome)>),
     /// Response to [`Output::Batch`].

@@ -188,9 +188,6 @@ pub(crate) fn on_passed(task: &mut Task, lane: Lane, next: Offset, cx: &mut Cont
         return;
     };
     state.pass(next);
-    if task.source_limit.unordered.is_some() {
-        cx.outbox.mark_dirty(task.partition);
-    }
     if task.has_uncommitted_empty_offsets() {
         cx.commit_queue.request_if_changed(task.partition);
     }
@@ -352,7 +349,7 @@ fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
 fn enter_window(
     task: &mut Task,
     arrival: Arrival,
-    mut admission: Admission,
+    admission: Admission,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
@@ -365,7 +362,6 @@ fn enter_window(
         tenant,
         is_filtered,
     } = arrival;
-    source_limit::cover_retry(task, read_from.acts_as(id.lane), &mut admission, cx);
     match admission {
         Admission::Wait { record, remaining } => {
             let release = Some(cx.now.mono.plus(remaining));

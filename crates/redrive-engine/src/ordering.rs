@@ -27,6 +27,7 @@ use crate::window::WindowEntry;
 
 pub(crate) use guard::{Skip, check_skip, skip_for_cancel};
 
+pub(crate) mod earlier_retries;
 pub(crate) mod expiry;
 pub(crate) mod gap;
 mod guard;
@@ -361,7 +362,9 @@ fn settle(
     if fate.changes_case(&pending.envelope) {
         await_cases(task, cx);
     }
+    let mut is_unlisted = false;
     if let Some(store) = &mut task.order.store {
+        is_unlisted = earlier_retries::is_unlisted(store, id.lane, &pending);
         tail::on_settled(store, id, &mut pending, &fate, cx);
     }
     let ActiveDelivery {
@@ -396,6 +399,7 @@ fn settle(
         read_from,
         in_sequence,
         is_filtered,
+        is_unlisted,
         effect: None,
         arrival: None,
         dead_predecessor: None,

@@ -13,7 +13,7 @@ use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::batch::Batch;
 use redrive_core::worker::event::{Delivery, Report, StopReason, Transaction, TransactionId};
 use redrive_core::worker::fate::FateCounts;
-use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
+use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, RetryScan, TaskRestore};
 
 use crate::delivery::Disposition;
 
@@ -74,6 +74,8 @@ pub enum Output {
     ScanExpiry(Box<ExpiryScan>),
     /// Read a range of the source in the background. At most one scan is pending per task.
     ScanSource(Box<SourceScan>),
+    /// Read the first records of a range of a lane in the background. At most one scan is pending per task.
+    ScanRetries(Box<RetryScan>),
     /// Call the handler once.
     Handle(Delivery),
     /// Call the handler once for several records. The runtime may cancel the call only when all of
@@ -136,6 +138,4 @@ pub enum SourceWait {
     Grown,
     /// The record at this offset is not where the producers' partitioner puts it.
     Misplaced(Offset),
-    /// Retries from before the order settings have not had their next attempt.
-    UnorderedRetries,
 }

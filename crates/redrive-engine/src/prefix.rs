@@ -165,6 +165,7 @@ mod tests {
                     read_from: crate::delivery::ReadFrom::Lane,
                     in_sequence: false,
                     is_filtered: false,
+                    is_unlisted: false,
                     effect: None,
                     arrival: None,
                     dead_predecessor: None,

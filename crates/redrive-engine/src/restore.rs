@@ -14,13 +14,16 @@ use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::Deferral;
 use crate::dispatch::Dispatcher;
-use crate::intake::source_limit;
 use crate::lane::{CrashSuspects, LaneState};
 use crate::ordering::{expiry, gap, orphan_check};
 use crate::output::Output;
 use crate::state::tier_tally::TierTally;
 use crate::task::TaskPhase;
 use crate::tasks::Tasks;
+
+mod held_move;
+pub(crate) mod order_change;
+mod retry_scan;
 
 /// Passes the restored state to the components. Returns `None` if the task cannot start from it.
 pub(crate) fn start(
@@ -54,6 +57,7 @@ pub(crate) fn start(
     for tenant in std::mem::take(&mut found.inherited_tenant_pauses) {
         task.deferral.pause(tenant);
     }
+    let leftovers = held_move::take_leftovers(&mut found, &cx.policy.order);
     if let Some(keys) = found.keys.take() {
         let first_deferred = task
             .deferral
@@ -79,7 +83,7 @@ pub(crate) fn start(
     task.lanes = lanes_of(&found, cx.policy.commit_order, cx.now.mono);
     task.tiers = TierTally::restore(std::mem::take(&mut found.tier_counts));
     finished::restore(task, std::mem::take(&mut found.finished), cx);
-    source_limit::restore(task, &mut found);
+    task.source_limit.placement = found.placement.take();
     commit::schedule_recommit(task.id(), cx);
     pause::restore(task, &mut found, cx);
     dispatcher.restore_task(task, &mut found, cx);
@@ -87,6 +91,7 @@ pub(crate) fn start(
     cx.outbox
         .push(Output::LoadCases(CaseLoad { partition, epoch }));
 
+    order_change::begin(task, leftovers, &found, cx);
     let ranges = lost_offsets::restore(&mut task.control, partition, &found.lanes, cx.policy);
     let is_committed =
         |lane: &LaneStart| matches!(lane, LaneStart::Committed(_) | LaneStart::Absent);
@@ -105,7 +110,8 @@ pub(crate) fn start(
     Some(())
 }
 
-/// Opens the lanes of a task, which changes the worker's share of the limits.
+/// Opens the lanes of a task, which changes the worker's share of the limits. During a change of its
+/// order, it takes the next step of that instead, and is called again after each commit.
 pub(crate) fn open(
     tasks: &mut Tasks,
     partition: Partition,
@@ -115,6 +121,10 @@ pub(crate) fn open(
     let Some(task) = tasks.get_mut(partition) else {
         return;
     };
+    if !order_change::advance(task, cx) {
+        task.phase = TaskPhase::Starting;
+        return;
+    }
     task.phase = TaskPhase::Running;
     if !task.control.has_lost_offsets() {
         task.commit.mark_started();

@@ -7,6 +7,7 @@ pub(crate) mod commit;
 pub(crate) mod control;
 pub(crate) mod dispatch;
 pub(crate) mod job_slots;
+pub(crate) mod order_change;
 pub(crate) mod ordering;
 pub(crate) mod source_limit;
 pub(crate) mod tier_tally;

@@ -19,6 +19,7 @@ use crate::state::commit::CommitState;
 use crate::state::commit::backoff::WriteBackoff;
 use crate::state::control::{Closing, Control};
 use crate::state::dispatch::DispatchState;
+use crate::state::order_change::OrderChange;
 use crate::state::ordering::KeyOrder;
 use crate::state::source_limit::SourceLimit;
 use crate::state::tier_tally::TierTally;
@@ -48,13 +49,15 @@ pub(crate) struct Task {
     pub(crate) commit: CommitState,
     pub(crate) control: Control,
     pub(crate) source_limit: SourceLimit,
+    /// Present while the task is starting with other order settings than its last owner.
+    pub(crate) order_change: Option<Box<OrderChange>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TaskPhase {
     /// Its offsets and state are being read from Kafka.
     Restoring,
-    /// Its initial offsets are being committed. Nothing is fetched before that.
+    /// Its initial offsets, or its state for a new order, are being committed. Nothing is fetched before that.
     Starting,
     Running,
     /// It is revoked, or the worker is draining. Calls in flight may complete until the deadline.
@@ -95,6 +98,7 @@ impl Task {
             commit: CommitState::default(),
             control: Control::default(),
             source_limit: SourceLimit::default(),
+            order_change: None,
         }
     }
 

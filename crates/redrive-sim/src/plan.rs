@@ -332,10 +332,10 @@ impl Plan {
 
     /// The policy of a process that starts now.
     pub fn policy_at(&self, now: Duration) -> Arc<Policy> {
-        if let Some(Change::Order { at, before }) = self.change()
-            && now < *at
+        if let Some(Change::Order { off, unordered, .. }) = self.change()
+            && off.contains(&now)
         {
-            return Arc::clone(before);
+            return Arc::clone(unordered);
         }
         let policy = match &self.update {
             Some(update) if now < update.at => &update.before,

@@ -314,6 +314,7 @@ impl Worker {
             | Output::HeldMissing { .. }
             | Output::ScanExpiry(_)
             | Output::ScanSource(_)
+            | Output::ScanRetries(_)
             | Output::CountPartitions(_)
             | Output::SourceWaits { .. }
             | Output::CopyUntil(_)

@@ -10,14 +10,15 @@
 use std::collections::BTreeMap;
 
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder};
-use redrive_core::config::policy::Policy;
+use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::record::Record;
 use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom};
 use redrive_core::worker::event::Delivery;
-use redrive_core::worker::read::LoadedHeld;
+use redrive_core::worker::read::{LoadedHeld, RetryScan};
+use redrive_engine::Input;
 use redrive_kafka::consumer::reader::LaneId;
 
 /// Why a task waits for the registry: one message for each source topic, which names it. The topic is
@@ -29,6 +30,7 @@ pub(crate) struct Decoder {
     codec: Codec,
     has_sources: bool,
     defers_undecoded: bool,
+    has_key_in_value: bool,
     /// The schemas that deferred records wait for, by source topic.
     deferred: BTreeMap<(Partition, String), Awaited>,
     filtered: Vec<Offset>,
@@ -40,6 +42,8 @@ pub(crate) struct Decoder {
     loads: BTreeMap<Partition, (Box<DeferredLoad>, usize, Awaited)>,
     /// The same for held records.
     held: BTreeMap<Partition, (LoadedHeld, usize, Awaited)>,
+    /// The same for the retries that a new order must know.
+    scans: BTreeMap<Partition, (Box<RetryScan>, usize, Awaited)>,
 }
 
 impl Decoder {
@@ -50,12 +54,14 @@ impl Decoder {
             codec,
             has_sources: policy.sources.is_some(),
             defers_undecoded: policy.defers_undecoded(),
+            has_key_in_value: matches!(policy.order.key, OrderKey::Value(_)),
             deferred: BTreeMap::new(),
             filtered: Vec::new(),
             withheld: BTreeMap::new(),
             calls: BTreeMap::new(),
             loads: BTreeMap::new(),
             held: BTreeMap::new(),
+            scans: BTreeMap::new(),
         }
     }
 
@@ -87,14 +93,14 @@ impl Decoder {
         self.withheld.keys().copied()
     }
 
-    /// Adds deferred records that were read again. [`Self::decode_loads`] returns them.
+    /// Adds deferred records that were read again. [`Self::decode_reads`] returns them.
     pub(crate) fn add_load(&mut self, load: Box<DeferredLoad>) {
         self.loads
             .insert(load.partition, (load, 0, Awaited::default()));
     }
 
     /// Returns the loads whose records can all be decoded now.
-    pub(crate) fn decode_loads(&mut self) -> impl Iterator<Item = Box<DeferredLoad>> {
+    fn decode_loads(&mut self) -> impl Iterator<Item = Box<DeferredLoad>> {
         let mut complete = Vec::new();
         for (partition, (mut load, mut decoded, mut awaited)) in std::mem::take(&mut self.loads) {
             let rest = load.records.split_at_mut(decoded).1;
@@ -114,20 +120,47 @@ impl Decoder {
         complete.into_iter()
     }
 
-    /// Adds held records that were read again. [`Self::decode_held`] returns them.
+    /// Adds held records that were read again. [`Self::decode_reads`] returns them.
     pub(crate) fn add_held(&mut self, held: LoadedHeld) {
         self.held
             .insert(held.partition, (held, 0, Awaited::default()));
     }
 
     /// Returns the loads of held records that need no further schema.
-    pub(crate) fn decode_held(&mut self) -> impl Iterator<Item = LoadedHeld> {
+    fn decode_held(&mut self) -> impl Iterator<Item = LoadedHeld> {
         let decoded = self.held.extract_if(.., |_, (held, decoded, awaited)| {
             let rest = held.entries.split_at_mut(*decoded).1;
             *decoded += self.codec.decode_held(rest, awaited);
             *decoded == held.entries.len()
         });
         decoded.map(|(_, (held, ..))| held)
+    }
+
+    /// Adds waiting records that were scanned. [`Self::decode_reads`] returns them.
+    pub(crate) fn add_scan(&mut self, scan: Box<RetryScan>) {
+        self.scans
+            .insert(scan.partition, (scan, 0, Awaited::default()));
+    }
+
+    /// Returns the scans whose order keys are known.
+    fn decode_scans(&mut self) -> impl Iterator<Item = Box<RetryScan>> {
+        let decoded = self.scans.extract_if(.., |_, (scan, decoded, awaited)| {
+            if !self.has_key_in_value {
+                return true;
+            }
+            let rest = scan.records.split_at_mut(*decoded).1;
+            *decoded += self.codec.decode_lane(scan.lane, rest, awaited);
+            *decoded == scan.records.len()
+        });
+        decoded.map(|(_, (scan, ..))| scan)
+    }
+
+    /// Returns the background reads that need no further schema.
+    pub(crate) fn decode_reads(&mut self) -> Vec<Input> {
+        let mut reads: Vec<_> = self.decode_loads().map(Input::DeferredLoaded).collect();
+        reads.extend(self.decode_held().map(Input::HeldLoaded));
+        reads.extend(self.decode_scans().map(Input::RetriesScanned));
+        reads
     }
 
     /// See [`Codec::prepare_call`].
@@ -168,6 +201,9 @@ impl Decoder {
         for (partition, (held, decoded, awaited)) in &self.held {
             add(*partition, topic_at(&held.entries, *decoded), awaited);
         }
+        for (partition, (scan, decoded, awaited)) in &self.scans {
+            add(*partition, topic_at(&scan.records, *decoded), awaited);
+        }
         // A record that can be deferred is withheld only until its own lookup fails. Until then, an
         // error is that of another topic.
         if !self.defers_undecoded {
@@ -193,6 +229,7 @@ impl Decoder {
         self.calls.remove(&partition);
         self.loads.remove(&partition);
         self.held.remove(&partition);
+        self.scans.remove(&partition);
     }
 
     fn decode_prefix(

@@ -73,6 +73,7 @@ impl WorkerLoop {
             Output::LoadCases(load) => self.case_loader.read(LoadRequest::Cases(load))?,
             Output::ReadRecord(at) => self.case_loader.read(LoadRequest::Record(at))?,
             Output::ScanSource(scan) => self.case_loader.read(LoadRequest::SourceScan(scan))?,
+            Output::ScanRetries(scan) => self.case_loader.read(LoadRequest::RetryScan(scan))?,
             Output::HeldMissing {
                 partition,
                 epoch,
@@ -263,11 +264,6 @@ fn describe_wait(wait: SourceWait, task: Partition, pipeline: &Pipeline) -> Stri
             "`{}/{task}/{offset}` is not in the partition of its key, so a producer may still use an \
              earlier partition count; {HOLD_HINT}",
             pipeline.source
-        ),
-        SourceWait::UnorderedRetries => format!(
-            "new records wait for the next attempt of the retries from before `order` changed; to make \
-             it now: redrive pending expedite --pipeline {}",
-            pipeline.name
         ),
     }
 }

@@ -1,6 +1,6 @@
 //! An order setting is turned on, or Kafka's tools change the offsets.
 
-use super::{KEYS, OFFSET_GUARD, Scene, assert_printed};
+use super::{KEYS, OFFSET_GUARD, Scene};
 use crate::process::eventually;
 
 #[test]
@@ -10,7 +10,6 @@ fn a_retry_from_before_the_guard_does_not_overwrite_a_later_record() {
     scene.fail_first_revision(1);
     process.end();
     scene.draft = scene.draft.clone().order(OFFSET_GUARD);
-    assert_printed(scene.command("topics plan"), 0, "needs a command");
     scene.send(1, 2);
     let _process = scene.run();
     eventually("revision 2 is parked", || {

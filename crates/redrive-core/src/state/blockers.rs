@@ -16,6 +16,11 @@ pub(super) const BLOCKERS: &[u8] = b"b";
 const FORMAT_V1: u8 = 1;
 /// The format with the trailing version ranges of `aside`.
 const FORMAT_V2_OVERFLOW: u8 = 2;
+/// The format in which `unlisted` follows those.
+const FORMAT_V3_UNLISTED: u8 = 3;
+
+/// Parked records count from 0. No source has this many offsets.
+const RETRY_POSITIONS: i64 = 1 << 60;
 
 /// The records that block a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +33,8 @@ pub struct Blockers {
     /// The versions that wait in a tier because there was no room to hold them. If there are very
     /// many ranges, the last ones are merged.
     pub aside: RangeInclusiveSet<i64>,
+    /// How many more retries wait. Only a key that has had no order can have too many to list.
+    pub unlisted: u32,
 }
 
 /// A record that waits in a tier.
@@ -57,6 +64,12 @@ pub fn blockers_key(order_key: &[u8]) -> Bytes {
     key_of(&[BLOCKERS, order_key])
 }
 
+/// The position of a retry that is held behind an older one of its key. Such retries are in source
+/// order, before all other held records.
+pub fn retry_position(offset: Offset) -> i64 {
+    offset.0.clamp(-1, RETRY_POSITIONS / 2) - RETRY_POSITIONS
+}
+
 impl Blockers {
     /// Returns whether nothing blocks the key.
     pub fn is_empty(&self) -> bool {
@@ -65,7 +78,18 @@ impl Blockers {
 
     /// Whether any record of the key is in a tier.
     pub fn in_tiers(&self) -> bool {
-        !(self.waiting.is_empty() && self.aside.is_empty())
+        self.has_retries() || !self.aside.is_empty()
+    }
+
+    /// Whether any record of the key waits for its retry.
+    pub const fn has_retries(&self) -> bool {
+        !self.waiting.is_empty() || self.unlisted > 0
+    }
+
+    /// Whether the record that is parked at this position must wait for a retry.
+    pub fn precede(&self, position: i64) -> bool {
+        let precedes = |blocker: &Blocker| retry_position(blocker.origin.offset) <= position;
+        self.unlisted > 0 || self.waiting.iter().any(precedes)
     }
 
     /// Whether this record waits for its retry.
@@ -76,11 +100,14 @@ impl Blockers {
     /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut to = BytesMut::new();
-        to.put_u8(if self.aside.is_empty() {
+        let format = if self.unlisted > 0 {
+            FORMAT_V3_UNLISTED
+        } else if self.aside.is_empty() {
             FORMAT_V1
         } else {
             FORMAT_V2_OVERFLOW
-        });
+        };
+        to.put_u8(format);
         to.put_u32(u32::try_from(self.waiting.len()).unwrap_or(u32::MAX));
         for Blocker { origin, version } in &self.waiting {
             put_origin(&mut to, origin);
@@ -97,19 +124,22 @@ impl Blockers {
             put_optional(&mut to, version.map(|version| version.0));
             put_optional(&mut to, *followed_to);
         }
-        if !self.aside.is_empty() {
+        if format >= FORMAT_V2_OVERFLOW {
             to.put_u32(u32::try_from(self.aside.len()).unwrap_or(u32::MAX));
             for run in self.aside.iter() {
                 to.put_i64(*run.start());
                 to.put_i64(*run.end());
             }
         }
+        if format >= FORMAT_V3_UNLISTED {
+            to.put_u32(self.unlisted);
+        }
         to.freeze()
     }
 
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let mut rest = PartReader(value);
-        let [format @ (FORMAT_V1 | FORMAT_V2_OVERFLOW)] = rest.array()? else {
+        let [format @ FORMAT_V1..=FORMAT_V3_UNLISTED] = rest.array()? else {
             return None;
         };
         let count = u32::from_be_bytes(rest.array()?);
@@ -126,7 +156,7 @@ impl Blockers {
                 followed_to: rest.optional(PartReader::i64)?,
             })
         })?;
-        let runs = if format == FORMAT_V2_OVERFLOW {
+        let runs = if format >= FORMAT_V2_OVERFLOW {
             u32::from_be_bytes(rest.array()?)
         } else {
             0
@@ -137,10 +167,16 @@ impl Blockers {
             (first <= last).then_some(first..=last)
         };
         let aside = (0..runs).map(run).collect::<Option<_>>()?;
+        let unlisted = if format >= FORMAT_V3_UNLISTED {
+            u32::from_be_bytes(rest.array()?)
+        } else {
+            0
+        };
         rest.0.is_empty().then_some(Self {
             waiting,
             dead,
             aside,
+            unlisted,
         })
     }
 }
@@ -151,9 +187,10 @@ impl Pack for Blockers {
             waiting,
             dead,
             aside,
+            unlisted,
         } = self;
         let runs = Vec::from_iter(aside.iter().map(|run| (*run.start(), *run.end())));
-        to.put(waiting).put(dead).put(&runs);
+        to.put(waiting).put(dead).put(&runs).put(unlisted);
     }
 }
 
@@ -166,6 +203,7 @@ impl Unpack for Blockers {
             waiting,
             dead,
             aside,
+            unlisted: from.take()?,
         })
     }
 }

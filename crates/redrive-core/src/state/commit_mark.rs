@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::config::policy::OrderPolicy;
 use crate::record::position::{InitialPartitionCount, Sequence, TopicId, WriterId};
 use crate::state::deferred::DeferredSummary;
 use crate::state::job_slots::JobSummary;
@@ -28,7 +29,7 @@ pub struct CommitMark {
     pub paused: bool,
     /// Whether the tiers may have records to skip. The state topic lists them.
     pub has_withdrawals: bool,
-    /// Whether retries from before the current order settings may still wait.
+    /// Whether the order state may lack retries from before the current order settings.
     pub has_unordered_retries: bool,
     /// Present if the owner tracks which dead letters are overtaken.
     pub order_epoch: Option<OrderEpoch>,
@@ -43,6 +44,29 @@ pub struct CommitMark {
     pub deferred: Option<DeferredSummary>,
     /// The slots of jobs, if there are any. Only in format 2.
     pub jobs: Option<JobSummary>,
+    /// Present if the blockers in the state topic are complete for this kind of order.
+    pub parking: Option<Parking>,
+}
+
+/// Which records in the tiers block their keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parking {
+    /// The retries.
+    Retries,
+    /// The retries and the delayed records.
+    Strict,
+}
+
+impl Parking {
+    pub const fn of(order: &OrderPolicy) -> Option<Self> {
+        if order.is_strict() {
+            Some(Self::Strict)
+        } else if order.parks() {
+            Some(Self::Retries)
+        } else {
+            None
+        }
+    }
 }
 
 /// Whether a task may resume from its committed offset.
@@ -62,6 +86,11 @@ impl CommitMark {
     /// Tells this commit from all others of its task.
     pub const fn id(&self) -> (WriterId, Sequence) {
         (self.writer, self.sequence)
+    }
+
+    /// Whether retries may have finished without the removal of their blockers.
+    pub fn has_stale_blockers(&self) -> bool {
+        self.resume == ResumeState::On || self.has_unordered_retries
     }
 }
 
@@ -85,6 +114,11 @@ impl fmt::Display for CommitMark {
         }
         if self.has_unordered_retries {
             f.write_str(" unordered")?;
+        }
+        match self.parking {
+            Some(Parking::Retries) => f.write_str(" parks")?,
+            Some(Parking::Strict) => f.write_str(" strict")?,
+            None => {}
         }
         if let Some(OrderEpoch(epoch)) = self.order_epoch {
             write!(f, " order={epoch}")?;
@@ -151,6 +185,10 @@ impl FromStr for CommitMark {
                 mark.has_withdrawals = true;
             } else if word == "unordered" {
                 mark.has_unordered_retries = true;
+            } else if word == "parks" {
+                mark.parking = Some(Parking::Retries);
+            } else if word == "strict" {
+                mark.parking = Some(Parking::Strict);
             } else {
                 mark.recovery.read(word);
             }

@@ -120,7 +120,7 @@ impl<'a> Held<'a> {
     }
 
     /// Returns whether `order` can release this record. It may have been held under different
-    /// ordering settings.
+    /// ordering settings. An order that holds nothing takes a parked record as a deferred one.
     pub fn is_releasable(
         &self,
         order: &OrderPolicy,
@@ -137,6 +137,9 @@ impl<'a> Held<'a> {
             }
             OrderKey::Record | OrderKey::Partition => order.key_of(envelope) == Some(key),
         };
+        if !order.holds() {
+            return of_key && self.due.is_zero();
+        }
         let judged = match order.mode {
             OrderMode::None | OrderMode::Key | OrderMode::Strict => true,
             OrderMode::Latest(_) if order.uses_offsets() => {
@@ -150,7 +153,7 @@ impl<'a> Held<'a> {
             Some(_) => order.is_strict(),
             None => !order.parks() || self.due.is_zero(),
         };
-        order.holds() && is_kind && of_key && judged
+        is_kind && of_key && judged
     }
 
     /// Rebuilds the envelope from this value and the entry's headers.

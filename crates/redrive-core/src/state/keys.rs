@@ -202,10 +202,10 @@ impl Keys {
         key: Option<&'a [u8]>,
         value: Option<&'a [u8]>,
     ) -> Result<Option<StateEntry<'a>>, BadStateEntry> {
-        // Without ordering, only held records left by earlier settings matter.
+        // Without ordering, only held records left by earlier settings must be readable.
         let matters = self.order.keeps_state() || key.is_some_and(is_held_key);
         let entry = match StateEntry::read(key, value) {
-            Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => {
+            Ok(StateEntry::Applied { .. }) if !matters => {
                 return Ok(None);
             }
             Err(
@@ -265,6 +265,11 @@ impl Keys {
         };
         self.held.insert(&(of.to_vec(), position), &entry);
         Ok(())
+    }
+
+    /// Returns whether a task needs this state. Without an order, it only clears up after an earlier one.
+    pub fn is_needed(&self) -> bool {
+        self.order.keeps_state() || !self.held.is_empty() || !self.blockers.is_empty()
     }
 
     /// Returns an unreadable entry that no later entry has replaced.

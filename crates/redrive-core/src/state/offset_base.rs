@@ -106,11 +106,23 @@ impl OffsetBase {
         let is_mirrored = envelope
             .version
             .is_some_and(|version| mirrored.contains(&version));
-        is_mirrored && self.is_from_clock()
-            || base.is_some_and(|base| {
-                let step = if base < FIRST_CLOCK_BASE { STEP } else { TICK };
-                (0..=self.base).contains(&base) && base % step == 0
-            })
+        is_mirrored && self.is_from_clock() || base.is_some_and(|base| self.may_have_had(base))
+    }
+
+    /// Returns the version of a retry that was written without one of this task. The base may have
+    /// risen since the key's `attempts` were told about it.
+    pub fn version_of_retry(self, offset: Offset, attempts: Option<&Attempts>) -> Version {
+        let current = self.version(offset);
+        let is_own = |version: &Version| self.may_have_had(version.0.saturating_sub(offset.0));
+        attempts
+            .filter(|attempts| !attempts.is_pending(current))
+            .and_then(|attempts| attempts.outstanding().find(is_own))
+            .unwrap_or(current)
+    }
+
+    fn may_have_had(self, base: i64) -> bool {
+        let step = if base < FIRST_CLOCK_BASE { STEP } else { TICK };
+        (0..=self.base).contains(&base) && base % step == 0
     }
 
     /// Like `grown_at`, for offsets of a mirror. The failover has set that field too, but no key has
@@ -246,7 +258,7 @@ impl Restored {
         });
         let base = base_above(state.highest.max(reached), clock);
         // Retries from before the state get their versions from this base, too.
-        let covers_retries = self.has_unordered_retries;
+        let covers_retries = self.has_unordered_retries && state.has_history;
         let first = Version(base.saturating_add(if covers_retries { 0 } else { start.0 }));
         OffsetBase {
             base,

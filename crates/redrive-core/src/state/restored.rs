@@ -6,7 +6,7 @@ use crate::config::policy::OrderPolicy;
 use crate::config::tenant::Tenant;
 use crate::record::position::{InitialPartitionCount, Lane, Offset, TopicId};
 use crate::state::case_floor::CaseFloor;
-use crate::state::commit_mark::{CommitMark, ResumeState};
+use crate::state::commit_mark::{CommitMark, Parking};
 use crate::state::finished::RestoredFinished;
 use crate::state::job_slots::StoredJobSlots;
 use crate::state::loss::Lost;
@@ -53,7 +53,7 @@ pub struct Restored {
     pub returns: StoredReturns,
     /// Present if the task must stop at the records of other tasks' keys.
     pub placement: Option<PlacementCheck>,
-    /// Whether retries may wait that the order state does not know. See [`has_unordered_retries`].
+    /// Whether the task must scan its tiers before it starts. See [`has_unordered_retries`].
     pub has_unordered_retries: bool,
     /// For a new task, the tenants that are paused in the others.
     pub inherited_tenant_pauses: BTreeSet<Tenant>,
@@ -83,8 +83,8 @@ impl Restored {
     }
 }
 
-/// Whether a new record could overtake a waiting retry of its key, because that retry is older than
-/// `park` or `version = "offset"`. Other guards find the version in the retry itself.
+/// Whether the order state may not match the retries that wait, because the last owner had other order
+/// settings or is unknown. Guards with versions from the record find them in the retry itself.
 ///
 /// `had_offset_guard` is what the task's last owner has stored about that guard, if anything.
 pub fn has_unordered_retries(
@@ -93,51 +93,14 @@ pub fn has_unordered_retries(
     keys: Option<&Keys>,
     had_offset_guard: Option<bool>,
 ) -> bool {
-    let is_unfinished = mark.is_some_and(|mark| mark.has_unordered_retries);
-    let has_not_held = mark.is_some_and(|mark| mark.resume == ResumeState::On);
+    let lacks_blockers = order.parks() && mark.and_then(|mark| mark.parking) != Parking::of(order);
     let lacks_versions = |offsets: &OffsetState| {
-        offsets.stored.is_none() && offsets.has_history || had_offset_guard == Some(false)
+        offsets.has_history && (offsets.stored.is_none() || mark.is_none())
+            || had_offset_guard == Some(false)
+            || mark.is_some_and(|mark| mark.has_unordered_retries)
     };
     let offsets = keys.and_then(|keys| keys.offsets.as_ref());
-    order.parks() && (is_unfinished || has_not_held)
-        || offsets.is_some_and(|offsets| is_unfinished || lacks_versions(offsets))
-}
-
-/// What a task does when it starts with the present order settings. `topics plan` predicts it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OrderStart {
-    /// The settings know every retry.
-    Unchanged,
-    /// They are new, and the task reads its source at once.
-    Safe,
-    /// The task reads no source record before the waiting retries have had their next attempt.
-    AwaitsRetries,
-}
-
-impl OrderStart {
-    /// The arguments are those of [`has_unordered_retries`], and the unread offsets of each tier, which
-    /// are looked up only if they matter.
-    pub fn predict<E>(
-        order: &OrderPolicy,
-        mark: Option<CommitMark>,
-        keys: Option<&Keys>,
-        had_offset_guard: Option<bool>,
-        unread: impl Iterator<Item = Result<u64, E>>,
-    ) -> Result<Self, E> {
-        if !has_unordered_retries(order, mark, keys, had_offset_guard) {
-            return Ok(Self::Unchanged);
-        }
-        // The retries of a paused or failing tenant wait in the state topic.
-        if mark.and_then(|mark| mark.deferred?.stored_due).is_some() {
-            return Ok(Self::AwaitsRetries);
-        }
-        for offsets in unread {
-            if offsets? > 0 {
-                return Ok(Self::AwaitsRetries);
-            }
-        }
-        Ok(Self::Safe)
-    }
+    lacks_blockers || offsets.is_some_and(lacks_versions)
 }
 
 /// Where a lane resumes after an assignment.

@@ -4,6 +4,8 @@
 //! worker only forwards them. [`DeferredLoad`](crate::state::deferred::DeferredLoad) and
 //! [`SourceScan`](crate::state::source_scan::SourceScan) are requests that the reader fills in and returns.
 
+use std::ops::Range;
+
 use crate::operator::case::CaseIndex;
 use crate::record::Record;
 use crate::record::envelope::DeliveryId;
@@ -75,6 +77,19 @@ pub struct LoadedHeld {
     pub epoch: Epoch,
     /// The requested entries before the first missing one.
     pub entries: Vec<Record>,
+}
+
+/// A read of a task's waiting records after a change of its order settings, and its result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetryScan {
+    pub partition: Partition,
+    pub epoch: Epoch,
+    /// A tier or the replay lane.
+    pub lane: Lane,
+    /// Afterwards, those that were not reached.
+    pub offsets: Range<Offset>,
+    /// In offset order. They are decoded if the order key is in the value.
+    pub records: Vec<Record>,
 }
 
 /// A request for all cases that earlier owners of a task wrote.

@@ -6,7 +6,7 @@ use redrive_core::config::options::FINISHED_BYTES;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
-use redrive_core::state::commit_mark::{CommitMark, ResumeState};
+use redrive_core::state::commit_mark::{CommitMark, Parking, ResumeState};
 use redrive_core::state::deferred::SourceId;
 use redrive_core::state::loss::Lost;
 use redrive_core::state::write_log::CommitSummary;
@@ -326,6 +326,11 @@ fn state_entries(task: &Task, plan: &OpenTask, cx: &Context<'_>) -> Vec<KeyValue
     entries.extend(plan.finished.entries(cx.policy));
     if task.can_write_state() {
         entries.extend(task.returns.tombstones());
+        entries.extend(
+            task.order_change
+                .iter()
+                .flat_map(|change| change.tombstones()),
+        );
     }
     entries.extend(loss::entry(&task.control, plan.stored_loss));
     entries.extend(plan.job_slots.entries());
@@ -529,9 +534,15 @@ fn mark_after(
         ResumeState::Stale
     } else if cx.policy.order.holds() {
         ResumeState::Holding(task.order.held_after(lane::all_taken(&task.lanes, counts)))
+    } else if let Some(change) = &task.order_change
+        && let left @ 1.. = change.held_after(&task.lanes, counts)
+    {
+        ResumeState::Holding(left)
     } else {
         ResumeState::On
     };
+    let change = task.order_change.as_ref();
+    let has_unordered_retries = change.is_some_and(|change| change.has_unordered_retries);
     CommitMark {
         sequence: task.commit.sequence,
         writer: cx.writer,
@@ -539,7 +550,10 @@ fn mark_after(
         topic: task.commit.topic_id(Lane::Source),
         paused: pause::is_paused_after(&task.control, &task.lanes, counts),
         has_withdrawals: task.control.has_withdrawals(),
-        has_unordered_retries: task.source_limit.unordered.is_some(),
+        has_unordered_retries,
+        // A tier that this worker does not read may have retries that no blocker lists.
+        parking: Parking::of(&cx.policy.order)
+            .filter(|_| !has_unordered_retries && !task.order.has_unread_tier()),
         order_epoch: task.order.tails().map(|tails| tails.epoch),
         lost: loss::lost_after(&task.control, &task.lanes, counts),
         recovery: recovery::info_after(task, counts, cx),

@@ -249,7 +249,6 @@ impl Committer {
         for settled in &committed {
             self.report_fate(&mut task.commit, settled, fates, cx);
         }
-        task.source_limit.on_committed(&committed, &task.lanes);
         task.returns
             .on_committed(committed.iter().map(|settled| settled.id));
         if task.returns.has_expired() {

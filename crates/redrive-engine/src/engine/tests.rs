@@ -66,6 +66,7 @@ mod loss;
 mod offset_check;
 mod offsets;
 mod options;
+mod order_change;
 mod orphan_check;
 mod out_of_order;
 mod overtaken;

@@ -135,10 +135,8 @@ pub(super) fn release(
             let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
             task.deferral.park(&tenant, key);
         }
-        // The loaded records may wait for a stored retry: for its job slot, or after a change of the
-        // order settings.
-        let awaits_retry =
-            task.source_limit.unordered.is_some() || !task.has_room_for_slot_waiter(Lane::Held, cx);
+        // The loaded records may wait for the job slot of a stored retry.
+        let awaits_retry = !task.has_room_for_slot_waiter(Lane::Held, cx);
         if awaits_retry && task.deferral.lacks_front(&tenant) {
             task.deferral.unload(&tenant);
         }
@@ -355,9 +353,7 @@ fn next_ready(
     cx: &Context<'_>,
 ) -> Option<Offset> {
     let is_ready = |position, envelope: &Envelope| match Section::of(position) {
-        Section::Source => {
-            task.source_limit.unordered.is_none() && is_next_of_key(task, envelope, cx)
-        }
+        Section::Source => is_next_of_key(task, envelope, cx),
         Section::Front | Section::Back => can_get_key(task, envelope, cx),
     };
     task.deferral.next_loaded(tenant, |at, envelope| {

@@ -1,33 +1,17 @@
-//! Keeps a source record waiting while an older record of its key may be unknown to the task: in another
-//! task after the source has grown, or in a tier since before the order settings. Retries continue.
+//! Keeps a source record waiting while an older record of its key may be in another task, after the
+//! source has grown. Retries continue.
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
 
-use redrive_core::record::headers::input;
 use redrive_core::record::position::Lane;
-use redrive_core::state::deferred::Section;
 use redrive_core::state::repartition::PlacementVerdict;
-use redrive_core::worker::event::Restored;
 use redrive_core::worker::read::TaskRestore;
 
-use super::decode::Admission;
 use crate::context::Context;
-use crate::delivery::{Disposition, WaitsFor};
-use crate::ordering::{gap, offsets};
+use crate::ordering::gap;
 use crate::output::{Output, SourceWait};
-use crate::state::source_limit::UnorderedRetries;
 use crate::task::Task;
 use crate::tasks::Tasks;
-
-/// For a task whose lanes are set up.
-pub(crate) fn restore(task: &mut Task, found: &mut Restored) {
-    task.source_limit.placement = found.placement.take();
-    task.source_limit.unordered = found.has_unordered_retries.then(UnorderedRetries::default);
-    if has_read_earlier_retries(task) {
-        task.source_limit.unordered = None;
-    }
-}
 
 /// The source has this many partitions. `asked_by` has requested the count for its next record.
 pub(crate) fn on_count(
@@ -54,9 +38,6 @@ pub(crate) fn on_count(
 
 /// Whether the first buffered source record may be admitted.
 pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
-    if task.source_limit.unordered.is_some() {
-        return false;
-    }
     // An earlier owner has read it, and knew more about the partitioner.
     if task.source_limit.placement.is_none() || task.is_rereading_source() {
         return true;
@@ -81,70 +62,11 @@ pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
     false
 }
 
-/// Reports the wait for earlier retries, or ends it. During any wait, the gap clock follows the waiting records.
+/// During a wait, the gap clock follows the waiting records.
 pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     if task.source_limit.hides_records() {
         gap::update_clock(task, cx);
     }
-    if task.source_limit.unordered.is_none() || !task.is_running() {
-        return;
-    }
-    if has_read_earlier_retries(task) {
-        task.source_limit.unordered = None;
-        task.deferral.mark_all_for_check();
-        task.commit.invalidate_mark();
-        cx.commit_queue.require(task.partition);
-        return report(task, None, cx);
-    }
-    // The rest of a tier is often only transaction markers.
-    if task.has_buffered_retry() {
-        report(task, Some(SourceWait::UnorderedRetries), cx);
-    }
-}
-
-/// Makes a retry from before the order settings known to them. `lane` is the one that it acts as.
-pub(super) fn cover_retry(
-    task: &mut Task,
-    lane: Lane,
-    admission: &mut Admission,
-    cx: &Context<'_>,
-) {
-    let Some(retries) = &mut task.source_limit.unordered else {
-        return;
-    };
-    if let Admission::Settle { fate, .. } = admission
-        && let Disposition::Hop { tier, due } = *fate
-    {
-        // Unlike a hop, this blocks its key.
-        let waits_for = WaitsFor::Due;
-        *fate = Disposition::Wait {
-            tier,
-            due,
-            waits_for,
-        };
-    }
-    if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = admission
-        && matches!(lane, Lane::Tier(_) | Lane::Replay)
-        && cx.policy.order.uses_offsets()
-        && envelope.version.is_none()
-        && envelope.life.replay.is_none()
-        && let Some(key) = task.order.key_of(envelope, &cx.policy.order)
-    {
-        let offset = input::offset(envelope);
-        let newest = retries.newest.entry(key).or_insert(offset);
-        *newest = offset.max(*newest);
-        offsets::adopt_retry(&mut task.order, key, Arc::make_mut(envelope), *newest, cx);
-    }
-}
-
-fn has_read_earlier_retries(task: &Task) -> bool {
-    let mut lanes = task.lanes();
-    let first_stored = task.deferral.stored().iter_all().next();
-    let retries = task.source_limit.unordered.as_ref();
-    lanes.all(|(lane, state)| {
-        !matches!(lane, Lane::Tier(_) | Lane::Replay) || state.has_caught_up(0)
-    }) && first_stored.is_none_or(|record| Section::of(record.offset) != Section::Front)
-        && retries.is_none_or(|retries| retries.withdrawn == 0)
 }
 
 fn report(task: &mut Task, wait: Option<SourceWait>, cx: &mut Context<'_>) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::admission::{self, Candidate, Decision, Hold, contiguous};
+use redrive_core::admission::{self, BlockedBy, Candidate, Decision, Hold, contiguous};
 use redrive_core::config::policy::{First, OrderMode, Policy};
 use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
@@ -19,7 +19,7 @@ use redrive_core::redact::{masks_versions, shown_version};
 use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::worker::event::{Dropped, Part};
 
-use super::{strict, tail, write_ahead};
+use super::{earlier_retries, strict, tail, write_ahead};
 use crate::context::Context;
 use crate::deferral::Deferral;
 use crate::delivery::{
@@ -98,7 +98,10 @@ pub(super) fn evaluate(
         is_filtered: pending.is_filtered,
     };
     let position = pending.read_from.held_position();
-    let known = store.view(key, newest, &pending.envelope, position);
+    let mut known = store.view(key, newest, &pending.envelope, position);
+    if earlier_retries::hold_position(store, key, lane, &pending, cx.policy).is_some() {
+        known.retry = Some(BlockedBy::Another);
+    }
     let stopped = match admission::admit(cx.policy, &mut pending.envelope, candidate, &known) {
         Decision::Admit => {
             pending.in_sequence = is_contiguous;
@@ -353,12 +356,15 @@ fn park(
     if let Some(position) = pending.read_from.held_position() {
         return Stopped::HoldAgain(position);
     }
+    if let Some(position) = earlier_retries::hold_position(store, key, lane, pending, cx.policy) {
+        let due = Duration::ZERO;
+        return settle_as(Disposition::Hold { position, due });
+    }
     let hold = strict::hold(store, key);
     if cx.policy.order.is_strict() {
         return settle_as(hold);
     }
-    // In a tier, a retry from before the order settings would be passed by the source records that
-    // now wait for it.
+    // A held record can move with its key, and one in a tier cannot.
     let has_room = store.source_waits || store.has_room(key, cx.policy.order.held.per_key);
     // In a tier, a replay would be passed by the later replays of its key. Its lane cannot pause
     // either, because the retry that the key waits for may be expedited or cancelled through it.

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use redrive_core::admission::is_forced;
+use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input;
@@ -22,6 +23,7 @@ use super::source_index;
 use crate::context::Context;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
+use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
 
 /// What is known about a replay before it passes the guard.
@@ -44,7 +46,8 @@ pub(crate) fn on_source_record(keys: &KeyOrder, envelope: &mut Envelope) {
     }
 }
 
-/// Removes a version that the state does not cover, because the record would count as stale.
+/// Gives a retry from before the guard the version that a scan has [adopted](adopt_retry). Removes a
+/// version that the state does not cover, because the record would count as stale.
 pub(crate) fn on_decoded(
     keys: &KeyOrder,
     lane: Lane,
@@ -58,9 +61,15 @@ pub(crate) fn on_decoded(
         _ if order.key_of(envelope).is_none() => order.uses_offsets(),
         Lane::Source => false,
         Lane::Tier(_) | Lane::Replay => state_of(keys, envelope, cx).is_some_and(|(base, of)| {
-            // A replay was checked on the replay lane, and can be older than the state.
-            let is_checked = envelope.life.replay.is_some() && base.has_assigned(envelope);
-            !is_checked && !base.covers_retry(envelope, of)
+            if envelope.life.replay.is_some() {
+                // It was checked on the replay lane, and can be older than the state.
+                return !base.has_assigned(envelope);
+            }
+            if !base.covers_retry(envelope, of) {
+                let version = base.version_of_retry(input::offset(envelope), of);
+                Arc::make_mut(envelope).version = Some(version);
+            }
+            !base.covers_retry(envelope, of)
         }),
     };
     if is_uncovered {
@@ -154,33 +163,28 @@ pub(crate) fn order_replay(
     }
 }
 
-/// Gives a retry from before the guard its version. It is pending, unless a later retry of its key has
-/// succeeded: `newest` is the highest source offset among those that were read.
+/// Gives a waiting record from before the guard its version, and makes it pending.
 pub(crate) fn adopt_retry(
-    keys: &mut KeyOrder,
+    store: &mut KeyStore,
     key: KeyHash,
     envelope: &mut Envelope,
-    newest: Offset,
-    cx: &Context<'_>,
+    order: &OrderPolicy,
 ) {
-    let Some(store) = keys.store.as_deref_mut() else {
+    let Some(base) = store.offsets.as_ref().map(|offsets| offsets.base) else {
         return;
     };
-    let offset = input::offset(envelope);
-    envelope.version = store
-        .offsets
-        .as_ref()
-        .map(|offsets| offsets.base.version(offset));
-    if let Some(version) = envelope.version
-        && (offset == newest || store.attempts.get(key).is_some())
-    {
-        store.attempts.add_outstanding(Unapplied {
-            key,
-            version,
-            envelope,
-            order: &cx.policy.order,
-        });
+    let attempts = store.attempts.get(key);
+    if envelope.life.replay.is_some() || base.covers_retry(envelope, attempts) {
+        return;
     }
+    let version = base.version_of_retry(input::offset(envelope), attempts);
+    envelope.version = Some(version);
+    store.attempts.add_outstanding(Unapplied {
+        key,
+        version,
+        envelope,
+        order,
+    });
 }
 
 /// Makes a replay pending, so that the next record of its key supersedes it.

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{First, OrderKey, OrderMode};
+use redrive_core::config::policy::{First, OrderKey, OrderMode, Policy};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::ingest;
 use redrive_core::record::Record;
 use redrive_core::record::completeness::Completeness;
 
+use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Lane;
 use redrive_core::record::source_key;
 use redrive_core::state::StateEntry;
@@ -66,43 +67,12 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
-    let key_is_in_value = matches!(cx.policy.order.key, OrderKey::Value(_));
-    let read = |mut record: Record| {
-        let entry = StateEntry::read(record.key.as_deref(), record.value.as_deref()).ok()?;
-        let StateEntry::Held {
-            key,
-            position,
-            held,
-        } = entry
-        else {
-            return None;
-        };
-        // Header values share their buffer with the whole entry, which would stay in memory.
-        for value in record
-            .headers
-            .iter_mut()
-            .filter_map(|header| header.value.as_mut())
-        {
-            *value = Bytes::copy_from_slice(value);
-        }
-        let named = Tenant::in_headers(&record.headers);
-        let mut envelope = held?.envelope(record.headers).ok()?;
-        Completeness::in_decoding(&record.decoded).set(&mut envelope);
-
-        let own_key = match cx.policy.sources {
-            Some(_) => source_key::split(key)?.1,
-            None => key,
-        };
-        envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(own_key));
-        ingest::join_key(&mut envelope, cx.policy);
-        if cx.policy.is_empty_key(key) {
-            // Its fate must store no version.
-            envelope.version = None;
-        }
-        let tenant = scheduled_as(named, &envelope, cx.policy);
+    let read = |record: Record| {
+        let offset = record.offset;
+        let ((key, position), tenant, envelope) = read_entry(record, cx.policy)?;
         Some((
-            record.offset,
-            ((store.applied.hash(key), position), tenant, envelope),
+            offset,
+            ((store.applied.hash(&key), position), tenant, envelope),
         ))
     };
     let found = entries.into_iter().filter_map(read).collect();
@@ -114,6 +84,47 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         });
     }
     cx.outbox.mark_dirty(task.partition);
+}
+
+/// The order key and the position, the tenant and the record of a held entry.
+pub(crate) fn read_entry(
+    mut record: Record,
+    policy: &Policy,
+) -> Option<((Bytes, i64), Tenant, Envelope)> {
+    let entry = StateEntry::read(record.key.as_deref(), record.value.as_deref()).ok()?;
+    let StateEntry::Held {
+        key,
+        position,
+        held,
+    } = entry
+    else {
+        return None;
+    };
+    // Header values share their buffer with the whole entry, which would stay in memory.
+    for value in record
+        .headers
+        .iter_mut()
+        .filter_map(|header| header.value.as_mut())
+    {
+        *value = Bytes::copy_from_slice(value);
+    }
+    let named = Tenant::in_headers(&record.headers);
+    let mut envelope = held?.envelope(record.headers).ok()?;
+    Completeness::in_decoding(&record.decoded).set(&mut envelope);
+
+    let own_key = match policy.sources {
+        Some(_) => source_key::split(key)?.1,
+        None => key,
+    };
+    let key_is_in_value = matches!(policy.order.key, OrderKey::Value(_));
+    envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(own_key));
+    ingest::join_key(&mut envelope, policy);
+    if policy.is_empty_key(key) {
+        // Its fate must store no version.
+        envelope.version = None;
+    }
+    let tenant = scheduled_as(named, &envelope, policy);
+    Some(((Bytes::copy_from_slice(key), position), tenant, envelope))
 }
 
 fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {

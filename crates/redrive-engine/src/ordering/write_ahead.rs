@@ -426,14 +426,13 @@ pub(crate) fn replay_wait(
 ) -> Option<ReplayWait> {
     let order = &cx.policy.order;
     let key = order.key_of(envelope);
-    let limit = &task.source_limit;
     if follows_deferred(task, envelope, cx.policy) {
         // It waits only for a hole, and would be stale behind these later records.
         let precedes = |key| {
             task.deferral.has_key_in(key, Section::Source)
                 && !has_earlier_deferred(&task.deferral, key, envelope)
         };
-        if !order.is_strict() && key.is_some_and(precedes) && limit.unordered.is_none() {
+        if !order.is_strict() && key.is_some_and(precedes) {
             return Some(ReplayWait::Unread);
         }
         return Some(ReplayWait::Deferred);
@@ -454,7 +453,7 @@ pub(crate) fn replay_wait(
         possible_duplicates_end(&task.lanes, Lane::Source, cx).is_none() || source.has_caught_up(0);
     let inherited = key.and_then(|key| task.deferral.last_deferred_before(key, source.initial_end));
     // A paused source may wait for an expedited retry that is behind this replay.
-    let is_paused = store.is_at_limit || limit.wait.is_some() || limit.unordered.is_some();
+    let is_paused = store.is_at_limit || task.source_limit.wait.is_some();
     let wait = if !is_read && !is_paused {
         ReplayWait::Unread
     } else if inherited.map(Section::of) == Some(Section::Source) {

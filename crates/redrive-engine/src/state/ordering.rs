@@ -176,6 +176,12 @@ impl KeyOrder {
         store.would_park(key) && (prefers_deferral || !store.has_room(key, per_key))
     }
 
+    pub(crate) fn has_unread_tier(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.has_unread_tier)
+    }
+
     pub(crate) fn cancel_orphan_check(&mut self) {
         if let Some(store) = &mut self.store {
             store.held.orphan_check = None;

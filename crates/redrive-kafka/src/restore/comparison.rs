@@ -113,7 +113,7 @@ impl Comparison<'_> {
         self.check_sources(state)?;
         self.check_names(committed, state)?;
         self.check_source(state)?;
-        self.check_order(state)?;
+        self.check_order(committed, state)?;
         if owner == Owner::Stopped {
             self.check_ids(partition, committed, state)?;
         }
@@ -226,13 +226,15 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn check_order(&self, state: &RestoredState) -> Result<(), NotRead> {
+    fn check_order(&self, committed: &Committed, state: &RestoredState) -> Result<(), NotRead> {
+        let keeps_blockers = self.pipeline.policy.order.holds()
+            && !committed.mark.is_some_and(|mark| mark.has_stale_blockers());
         let has_keys = state.keys.as_ref().is_some_and(|keys| {
             !keys.versions.is_empty()
                 || !keys.held.is_empty()
                 || !keys.stops.is_empty()
                 || keys.latest.iter().any(|latest| !latest.attempts.is_empty())
-                || keys.blockers.values().any(|blockers| blockers.in_tiers())
+                || keeps_blockers && keys.blockers.values().any(|blockers| blockers.in_tiers())
         });
         if let Some(change) = state
             .settings
@@ -258,7 +260,8 @@ impl Comparison<'_> {
             ));
         }
         // With offsets, a key without state can still have retries and dead letters with versions.
-        let has_keys = has_keys || state.keys.is_some() && state.settings.uses_offsets();
+        let keeps_state = self.pipeline.policy.order.keeps_state();
+        let has_keys = has_keys || keeps_state && state.settings.uses_offsets();
         // Offsets store no applied versions. These come from a release that stores no settings.
         let to_offsets = has_versions && self.topology.settings.uses_offsets();
         for (setting, name) in [(Setting::Key, "key"), (Setting::Version, "version")] {

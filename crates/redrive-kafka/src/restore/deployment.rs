@@ -21,9 +21,9 @@ use crate::restore::comparison::{Comparison, Owner};
 use crate::restore::entries::{Entries, NotRead, RestoredState};
 use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition};
+use redrive_core::state::Setting;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::Placed;
-use redrive_core::state::{OrderStart, Setting};
 use redrive_topology::model::{Pipeline, Topology};
 
 mod leftovers;
@@ -131,7 +131,7 @@ impl Findings {
         let mut has_positions = false;
         for partition in (0..).take(tasks.max(1)).map(Partition) {
             let committed = Committed::fetch(&client.0, pipeline, partition, TIMEOUT)?;
-            let mut state = self.usable_state(states.remove(&partition), pipeline);
+            let state = self.usable_state(states.remove(&partition), pipeline);
             has_positions |= !committed.stood.is_empty() || !state.positions.is_empty();
             if let Err(NotRead::Unusable(text)) =
                 comparison.check_cluster(&client.0, &topics, &committed, &state)
@@ -141,7 +141,7 @@ impl Findings {
             }
             let compared = comparison
                 .check(partition, &committed, &state, owner)
-                .and_then(|()| self.add_accepted(&comparison, partition, &committed, &mut state));
+                .and_then(|()| self.add_accepted(&comparison, partition, &committed, &state));
             if let Err(error) = compared {
                 self.add_failure(error);
             }
@@ -172,7 +172,7 @@ impl Findings {
             };
             self.0.insert((verdict, text));
         }
-        entries.into_state(&policy.order)
+        entries.into_state()
     }
 
     /// Adds the changes with which a task starts.
@@ -181,7 +181,7 @@ impl Findings {
         comparison: &Comparison<'_>,
         partition: Partition,
         committed: &Committed,
-        state: &mut RestoredState,
+        state: &RestoredState,
     ) -> Result<(), NotRead> {
         let policy = &comparison.pipeline.policy;
         let now = comparison.topology.hashes;
@@ -227,50 +227,6 @@ impl Findings {
         if state.placed.and_then(Placed::until).is_some() {
             let text = format!("some keys have not moved to their new partitions; {HOLD_HINT}");
             self.0.insert((ChangeVerdict::NeedsCommand, text));
-        }
-        self.add_new_order(comparison, partition, committed, state)
-    }
-
-    fn add_new_order(
-        &mut self,
-        comparison: &Comparison<'_>,
-        partition: Partition,
-        committed: &Committed,
-        state: &mut RestoredState,
-    ) -> Result<(), NotRead> {
-        let policy = &comparison.pipeline.policy;
-        let offsets = state.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
-        if let Some(offsets) = offsets
-            && !state.positions.is_empty()
-        {
-            offsets.has_history = true;
-        }
-        let keys = state.keys.as_deref();
-        let had_offset_guard = committed.had_offset_guard();
-        let unread = policy
-            .topic_lanes()
-            .filter(|lane| matches!(lane, Lane::Tier(_)))
-            .filter_map(|lane| state.positions.get(&policy.name_of(lane)))
-            .map(|tier| comparison.unread(partition, tier));
-        match OrderStart::predict(
-            &policy.order,
-            committed.mark,
-            keys,
-            had_offset_guard,
-            unread,
-        )? {
-            OrderStart::Unchanged => {}
-            OrderStart::Safe => {
-                self.safe("`order` is turned on; a task in which retries wait by then handles those first");
-            }
-            OrderStart::AwaitsRetries => {
-                let text = format!(
-                    "`order` does not know the retries that wait, so their tasks read no new record \
-                     before their next attempt; `redrive pending expedite --pipeline {}` ends that wait",
-                    policy.name
-                );
-                self.0.insert((ChangeVerdict::NeedsCommand, text));
-            }
         }
         Ok(())
     }

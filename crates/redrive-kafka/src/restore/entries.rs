@@ -33,7 +33,7 @@ pub(super) type Positions = BTreeMap<String, LanePosition>;
 #[derive(Debug, Default)]
 pub(super) struct RestoredState {
     pub(super) positions: Positions,
-    /// Per-key state. Present only if the pipeline has a guard or holds records.
+    /// Per-key state. Present only if the task [needs](Keys::is_needed) it.
     pub(super) keys: Option<Box<Keys>>,
     pub(super) gate: Barrier,
     pub(super) placed: Option<Placed>,
@@ -122,13 +122,13 @@ impl Entries {
         let stopped = self.keys.ignored_stops();
         if stopped > 0 {
             return Some(format!(
-                "{} stopped under `guard = \"strict\"`; run with that guard until `redrive versions ls --held` lists nothing",
+                "{} stopped by a dead letter; run with `order = \"strict\"`, and replay or close the cases that `redrive versions ls --held` lists",
                 agreeing(stopped, "key is", "keys are")
             ));
         }
         let misfits = self.keys.misfits();
         (misfits > 0).then(|| format!(
-            "{} held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing", agreeing(misfits, "record was", "records were")
+            "{} held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing; see docs/operations/topology-changes.md#change-the-order", agreeing(misfits, "record was", "records were")
         ))
     }
 
@@ -208,14 +208,14 @@ impl Entries {
     }
 
     /// Builds the state, omitting unreadable entries.
-    pub(super) fn into_state(self, order: &OrderPolicy) -> RestoredState {
+    pub(super) fn into_state(self) -> RestoredState {
         let positions = self.positions.into_iter();
         let positions = positions
             .filter_map(|(lane, position)| Some((lane, position.ok()?)))
             .collect();
         RestoredState {
             positions,
-            keys: order.keeps_state().then_some(self.keys),
+            keys: self.keys.is_needed().then_some(self.keys),
             ..self.rest
         }
     }

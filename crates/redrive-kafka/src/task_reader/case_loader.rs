@@ -1,5 +1,5 @@
-//! Loads the cases of newly assigned tasks, the records that operators expedite or cancel, and the
-//! source ranges that decide on their replays.
+//! Loads the cases of newly assigned tasks, the records that operators expedite or cancel, the source
+//! ranges that decide on their replays, and the retries that a new order must know.
 //!
 //! A dedicated thread does this, so that it delays neither restores nor records. The thread and
 //! its clients exist only while there is work.
@@ -13,6 +13,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::client::background::{CancelFlag, OnDemandThread};
 use crate::client::config::Isolation;
+use crate::client::convert;
 use crate::client::error::{ClientError, OpsError};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
@@ -23,7 +24,7 @@ use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::source_scan::SourceScan;
-use redrive_core::worker::read::{CaseLoad, FoundRecord, LoadedCases};
+use redrive_core::worker::read::{CaseLoad, FoundRecord, LoadedCases, RetryScan};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle thread exits after this time. Assignments and requests come in bursts.
@@ -35,6 +36,8 @@ const LOOKUP_OFFSETS: i64 = 1_024;
 /// The size at which a lookup ends early, and that of all lookups that are read together.
 const LOOKUP_BYTES: usize = 512 << 10;
 const ALL_LOOKUP_BYTES: usize = 4 << 20;
+/// The size of the waiting records that are read together. Each read costs a seek and a commit.
+const RETRY_SCAN_BYTES: usize = 8 << 20;
 
 /// The handle of the loader thread.
 #[derive(Debug)]
@@ -49,6 +52,8 @@ pub enum LoadRequest {
     Record(DeliveryId),
     /// Answered by [`BackgroundResult::SourceScan`].
     SourceScan(Box<SourceScan>),
+    /// Answered by [`BackgroundResult::RetryScan`].
+    RetryScan(Box<RetryScan>),
 }
 
 struct CaseLoaderLoop {
@@ -60,6 +65,7 @@ struct CaseLoaderLoop {
     cases: BTreeMap<Partition, Epoch>,
     records: Vec<DeliveryId>,
     scans: VecDeque<SourceScan>,
+    retry_scans: Vec<RetryScan>,
 }
 
 impl CaseLoader {
@@ -83,6 +89,7 @@ impl CaseLoader {
                 cases: BTreeMap::new(),
                 records: Vec::new(),
                 scans: VecDeque::new(),
+                retry_scans: Vec::new(),
             };
             work.run(inbox, &answer);
         }))
@@ -117,6 +124,7 @@ impl CaseLoaderLoop {
                     }
                     LoadRequest::Record(at) => self.records.push(at),
                     LoadRequest::SourceScan(scan) => self.scans.push_back(*scan),
+                    LoadRequest::RetryScan(scan) => self.retry_scans.push(*scan),
                 }
             }
             self.cases
@@ -125,7 +133,13 @@ impl CaseLoaderLoop {
                 .retain(|at| self.epochs.is_current(at.partition, at.epoch));
             self.scans
                 .retain(|scan| self.epochs.is_current(scan.partition, scan.epoch));
-            if self.cases.is_empty() && self.records.is_empty() && self.scans.is_empty() {
+            self.retry_scans
+                .retain(|scan| self.epochs.is_current(scan.partition, scan.epoch));
+            if self.cases.is_empty()
+                && self.records.is_empty()
+                && self.scans.is_empty()
+                && self.retry_scans.is_empty()
+            {
                 return;
             }
             let Err(error) = self.attempt(answer) else {
@@ -138,24 +152,33 @@ impl CaseLoaderLoop {
             }
             if failing.get_or_insert_with(MonotonicTimer::start).elapsed() >= LONG {
                 failing = Some(MonotonicTimer::start());
-                let waiting = self
-                    .cases
-                    .keys()
-                    .copied()
-                    .chain(self.records.iter().map(|at| at.partition))
-                    .chain(self.scans.iter().map(|scan| scan.partition))
-                    .next();
-                let detail = format!(
-                    "cannot load cases; dead letters, replays and their requests are delayed: {error}"
-                );
-                waiting.into_iter().for_each(|partition| {
-                    answer(BackgroundResult::Waits {
-                        partition,
-                        detail: detail.clone(),
-                    })
-                });
+                self.report_wait(&error, answer);
             }
         }
+    }
+
+    fn report_wait(&self, error: &OpsError, answer: &impl Fn(BackgroundResult)) {
+        let mut others = self
+            .cases
+            .keys()
+            .copied()
+            .chain(self.records.iter().map(|at| at.partition))
+            .chain(self.scans.iter().map(|scan| scan.partition));
+        let (partition, delay) = if let Some(scan) = self.retry_scans.first() {
+            (
+                scan.partition,
+                "cannot read the waiting retries, so the task cannot start",
+            )
+        } else if let Some(partition) = others.next() {
+            (
+                partition,
+                "cannot load cases; dead letters, replays and their requests are delayed",
+            )
+        } else {
+            return;
+        };
+        let detail = format!("{delay}: {error}");
+        answer(BackgroundResult::Waits { partition, detail });
     }
 
     fn attempt(&mut self, answer: &impl Fn(BackgroundResult)) -> Result<(), OpsError> {
@@ -223,6 +246,9 @@ impl CaseLoaderLoop {
                 cases,
             }));
         }
+        while let Some(lane) = self.retry_scans.first().map(|scan| scan.lane) {
+            scan_retries(logs, &self.pipeline, lane, &mut self.retry_scans, answer)?;
+        }
         // One scan at a time, because a task's records can be waiting for its cases.
         if let Some(scan) = self.scans.front() {
             let scan = scan_source(logs, &self.pipeline, scan.clone())?;
@@ -231,6 +257,37 @@ impl CaseLoaderLoop {
         }
         Ok(())
     }
+}
+
+/// Answers and removes all scans of one lane.
+fn scan_retries(
+    logs: &RangeReader,
+    pipeline: &Pipeline,
+    lane: Lane,
+    scans: &mut Vec<RetryScan>,
+    answer: &impl Fn(BackgroundResult),
+) -> Result<(), OpsError> {
+    let topic = pipeline.topic_of(lane);
+    let wanted: BTreeMap<_, _> = scans
+        .iter()
+        .filter(|scan| scan.lane == lane)
+        .map(|scan| (scan.partition, scan.offsets.clone()))
+        .collect();
+    let max_bytes = RETRY_SCAN_BYTES / wanted.len();
+    let mut found = BTreeMap::new();
+    if logs.partitions(topic)?.is_some() {
+        found = logs.records(topic, &wanted, max_bytes)?;
+    }
+    for mut scan in scans.extract_if(.., |scan| scan.lane == lane) {
+        scan.records = found.remove(&scan.partition).unwrap_or_default();
+        let is_full = scan.records.iter().map(convert::size).sum::<usize>() >= max_bytes;
+        scan.offsets.start = match scan.records.last() {
+            Some(last) if is_full => last.offset.next(),
+            Some(_) | None => scan.offsets.end,
+        };
+        answer(BackgroundResult::RetryScan(Box::new(scan)));
+    }
+    Ok(())
 }
 
 fn scan_source(

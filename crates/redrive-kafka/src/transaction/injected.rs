@@ -230,6 +230,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
     let mark = CommitMark {
         has_withdrawals: false,
         has_unordered_retries: false,
+        parking: None,
         order_epoch: None,
         sequence: Sequence(number),
         writer: WriterId(0xab),

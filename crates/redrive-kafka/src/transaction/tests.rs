@@ -243,6 +243,7 @@ fn mark(number: u64) -> CommitMark {
     CommitMark {
         has_withdrawals: false,
         has_unordered_retries: false,
+        parking: None,
         order_epoch: None,
         sequence: Sequence(number),
         writer: WriterId(0xab),

@@ -32,11 +32,14 @@ pub(super) fn held(order: &OrderPolicy, of_key: &CollectedKey, place: i64) -> St
     }
     match &order.mode {
         OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_)
-            if !order.holds() || held.is_some_and(|held| !held.due.is_zero()) =>
+            if held.is_some_and(|held| !held.due.is_zero()) =>
         {
             "held under a different `order`: its task starts only with that setting".to_owned()
         }
         OrderMode::Contiguous(rules) => contiguous_reason(rules, of_key, place),
+        OrderMode::None | OrderMode::Latest(_) if !order.holds() => {
+            "held under an earlier `order`: it is released when its task runs".to_owned()
+        }
         OrderMode::None | OrderMode::Key | OrderMode::Strict | OrderMode::Latest(_) => {
             parked(of_key, place)
         }
@@ -174,16 +177,24 @@ fn parked(of_key: &CollectedKey, place: i64) -> String {
     if let Some(stop) = &of_key.stop {
         return format!("case {} has stopped its key", stop.case);
     }
-    match (
-        of_key.blockers.waiting.as_slice(),
-        of_key.held.range(..place).next_back(),
-    ) {
-        ([first, ..], None) => format!(
+    let blockers = &of_key.blockers;
+    let oldest = blockers
+        .waiting
+        .iter()
+        .min_by_key(|retry| retry.origin.offset);
+    match (oldest, of_key.held.range(..place).next_back()) {
+        (_, Some((before, _))) if *before < 0 => {
+            "waiting for a held retry from before the order was turned on".to_owned()
+        }
+        (_, Some((before, _))) => format!("waiting for the record held at place {before}"),
+        (_, None) if !blockers.precede(place) => {
+            "next in order: it is released when its task runs".to_owned()
+        }
+        (Some(first), None) => format!(
             "{} has the same key and waits in a tier",
             of_key.record_at(&first.origin)
         ),
-        (_, Some((before, _))) => format!("waiting for the record held at place {before}"),
-        ([], None) => "next in order: it is released when its task runs".to_owned(),
+        (None, None) => "retries from before the order was turned on wait in a tier".to_owned(),
     }
 }
 
@@ -315,7 +326,7 @@ mod tests {
         let parks = OrderPolicy::default();
         let mut of_key = key(None, &[0, 1]);
         assert!(held(&parks, &of_key, 0).starts_with("next in order"));
-        assert!(held(&OrderMode::None.into(), &of_key, 0).starts_with("held under a different"));
+        assert!(held(&OrderMode::None.into(), &of_key, 0).starts_with("held under an earlier"));
         of_key.blockers.waiting = vec![Blocker {
             origin: origin(4),
             version: None,

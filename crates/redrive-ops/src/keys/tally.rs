@@ -239,7 +239,9 @@ fn wait_in<'a>(entry: &StateEntry<'a>, at: Timestamp) -> Option<Wait<'a>> {
 fn count_in_tiers(blockers: &Blockers) -> u64 {
     let aside = blockers.aside.iter().map(|run| run.size_hint().0);
     let count = aside.fold(blockers.waiting.len(), usize::saturating_add);
-    u64::try_from(count).unwrap_or(u64::MAX)
+    u64::try_from(count).map_or(u64::MAX, |count| {
+        count.saturating_add(blockers.unlisted.into())
+    })
 }
 
 fn id_of(key: &[u8], partition: Partition) -> KeyId {

@@ -1,6 +1,7 @@
-//! Changes to a running deployment: more source partitions, an order setting that is turned on, or a
+//! Changes to a running deployment: more source partitions, an order that is turned off or on, or a
 //! broker that tears commits.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +14,13 @@ use crate::random::Random;
 #[derive(Clone, Debug)]
 pub enum Change {
     Growth(Growth),
-    /// The processes that start before `at` have the policy `before`, which keeps no order state. They
-    /// are then restarted one at a time.
+    /// The processes that start during `off` have the policy `unordered`. All are restarted one at a time
+    /// at both ends of it.
     Order {
-        at: Duration,
-        before: Arc<Policy>,
+        off: Range<Duration>,
+        unordered: Arc<Policy>,
+        /// Whether those are of 0.5.0, which refuses held records and leaves blockers as they are.
+        is_released: bool,
     },
     /// This many percent of the commits get no result, and commit only in some partitions.
     Tears {
@@ -115,19 +118,30 @@ impl Plan {
     }
 
     fn turn_on_order(&mut self, at: Duration, random: &mut Random) -> Change {
-        for slot in 0..self.workers {
-            let restart = random.millis(0, 3_000);
-            let stop_at = at + random.millis(1, 5_000);
-            self.faults.push((stop_at, Fault::Drain { slot, restart }));
+        self.restart_all(at, random);
+        // A guard's versions would be out of date after a time without it.
+        let mut off = Duration::ZERO..at;
+        if !self.policy.order.is_guarded() && random.chance(60) {
+            off.start = random.time(at / 4, at * 3 / 4);
+            self.restart_all(off.start, random);
         }
-        let before = Policy {
+        let unordered = Policy {
             order: OrderMode::None.into(),
             partial_rows: false,
             ..Policy::clone(&self.policy)
         };
         Change::Order {
-            at,
-            before: Arc::new(before),
+            off,
+            unordered: Arc::new(unordered),
+            is_released: random.chance(50),
+        }
+    }
+
+    fn restart_all(&mut self, at: Duration, random: &mut Random) {
+        for slot in 0..self.workers {
+            let restart = random.millis(0, 3_000);
+            let stop_at = at + random.millis(1, 5_000);
+            self.faults.push((stop_at, Fault::Drain { slot, restart }));
         }
     }
 }

@@ -358,6 +358,7 @@ impl World {
         }
         if let Report::RetriesMissing { .. } | Report::HeldLost { .. } = report {
             self.fail_on_reported_loss(report);
+            self.fail_on_stale_blocker(report);
         }
         if let Report::InvariantViolated(breach) = report {
             // The checker must detect a planted bug, not the engine itself.

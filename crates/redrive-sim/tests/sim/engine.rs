@@ -46,6 +46,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(3);
 /// One worker's engine.
 pub(crate) struct SimEngine {
     engine: Engine,
+    pub(crate) writer: WriterId,
     /// What the engine runs with, unless a bug is planted.
     pub(crate) process_policy: Policy,
     /// The variants of the inputs so far.
@@ -119,6 +120,7 @@ impl SimEngine {
                 writer,
                 writer.0,
             ),
+            writer,
             process_policy,
             bug,
             policy: plan.policy_at(now),

@@ -53,7 +53,7 @@ impl World {
             let wait = self.latency() + self.delay(5, 50);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
         }
-        if self.awaits_keys(partition) {
+        if self.awaits_keys(partition) || self.refuses_order(slot, partition) {
             let wait = Duration::from_secs(5);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
         }

@@ -411,6 +411,7 @@ proptest! {
             paused: false,
             has_withdrawals,
             has_unordered_retries: false,
+parking: None,
 order_epoch: None,
             recovery: Default::default(),
             has_entries: false,

@@ -42,7 +42,7 @@ input_names! {
     Assigned Restored Revoked Lost Fetched Passed Deleted TopicDeleted TopicAvailable TopicRecreated
     EndOffset HeldLoaded CasesLoaded RecordRead Stored ExpiryScanned Handled BatchEnded Verified Limits
     PartitionCounts Isolation Transacted ReadBack Tick Shutdown;
-    SourceScanned DeferredLoaded TenantLimits JobAnswered SourcePartitions
+    SourceScanned DeferredLoaded TenantLimits JobAnswered SourcePartitions RetriesScanned
 }
 
 pub(crate) const SITUATIONS: [&str; 4] = ["filtered", "restart", "last records", "last position"];

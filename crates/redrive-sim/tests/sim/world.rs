@@ -549,7 +549,7 @@ impl World {
                 lane,
             }) => self.find_end(slot, partition, epoch, lane),
             Output::CountPartitions(task) => self.count_partitions(slot, Some(task)),
-            Output::SourceWaits { partition, wait } => self.source_waits(slot, partition, wait),
+            Output::SourceWaits { partition, wait } => self.source_waits(partition, wait),
             Output::CopyUntil(_) => unreachable!("no seed sends that request"),
             Output::ScanExpiry(scan) => self.scan_expiry(slot, &scan),
             Output::Job { call, poll: None } => self.post(slot, call),
@@ -567,6 +567,7 @@ impl World {
                 self.ask_cases(slot, partition, epoch)
             }
             Output::LoadDeferred(load) => self.load_deferred(slot, load),
+            Output::ScanRetries(scan) => self.scan_retries(slot, scan),
             Output::ScanSource(scan) => self.scan_source(slot, scan),
             // The commit mark counts them, which the checker verifies.
             Output::DeferredLost { .. } => {}

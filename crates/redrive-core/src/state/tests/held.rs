@@ -82,6 +82,13 @@ fn waiting() -> Blockers {
     }
 }
 
+fn unlisted() -> Blockers {
+    Blockers {
+        unlisted: 258,
+        ..Blockers::default()
+    }
+}
+
 fn aside() -> Blockers {
     Blockers {
         aside: [12..=14, i64::MAX..=i64::MAX].into(),
@@ -111,6 +118,7 @@ fn entries_of_keys_are_read_in_every_format_and_written_in_the_newest() {
         (blockers(), BLOCKERS),
         (waiting(), WAITING),
         (aside(), ASIDE),
+        (unlisted(), b"\x03\0\0\0\0\0\0\0\0\0\0\0\x01\x02"),
     ] {
         assert_eq!(
             (&blockers_key(key)[..], &blockers.to_bytes()[..]),

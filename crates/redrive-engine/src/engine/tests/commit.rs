@@ -393,6 +393,7 @@ fn the_commit_mark_resolves_an_unknown_transaction_result() {
             paused: false,
             has_withdrawals: false,
             has_unordered_retries: false,
+            parking: None,
             order_epoch: None,
             lost: None,
             recovery: Default::default(),

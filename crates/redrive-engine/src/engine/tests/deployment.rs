@@ -6,8 +6,10 @@ use redrive_core::failure::outcome::VerifyResult;
 use redrive_core::operator::control::{Command, Request};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::retry::job::JobStatus;
+use redrive_core::state::deferred::{LoadFrom, SourceId, StoredDeferrals};
 use redrive_core::state::finished::{FinishedField, FinishedOffsets};
-use redrive_core::state::{Setting, Withdrawn, loss};
+use redrive_core::state::guard::KeyHasher;
+use redrive_core::state::{Keys, Setting, Withdrawn, has_unordered_retries, loss};
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{FoundRecord, RestoredTask};
@@ -47,6 +49,10 @@ pub(super) struct Deployment {
     pub(super) written: Vec<Write>,
     pub(super) marks: BTreeMap<Partition, CommitMark>,
     pub(super) deaths: usize,
+    /// Whether the next owners restore keys and deferred records, and can read the state topic.
+    pub(super) has_state_topic: bool,
+    /// The process is killed after this many further commits.
+    pub(super) dies_after_commits: Option<usize>,
     is_rewound: bool,
     tasks: i32,
     logs: BTreeMap<(Partition, Lane), Vec<Record>>,
@@ -73,6 +79,8 @@ impl Deployment {
             written: Vec::new(),
             marks: BTreeMap::new(),
             deaths: 0,
+            has_state_topic: false,
+            dies_after_commits: None,
             is_rewound: false,
             tasks,
             logs: BTreeMap::new(),
@@ -136,7 +144,7 @@ impl Deployment {
             let start = |lane| {
                 LaneStart::Committed(*self.offsets.get(&(partition, lane)).unwrap_or(&Offset(0)))
             };
-            let found = Box::new(Restored {
+            let mut found = Box::new(Restored {
                 // Round-trips the mark through its text form, as Kafka stores it.
                 mark: self
                     .marks
@@ -158,6 +166,9 @@ impl Deployment {
                 },
                 ..Restored::default()
             });
+            if self.has_state_topic {
+                self.restore_state(partition, &mut found);
+            }
             let epoch = self.worker.engine.assignment.last_epoch();
             self.worker.handle(Input::Restored(RestoredTask {
                 partition,
@@ -165,6 +176,108 @@ impl Deployment {
                 found,
             }));
         }
+    }
+
+    fn state_topic(&self, partition: Partition) -> Vec<Record> {
+        let own = self.to(Target::State).into_iter();
+        own.filter(|write| write.partition == partition)
+            .zip(0..)
+            .map(|(write, offset)| guard_fixture::as_record(write, offset))
+            .collect()
+    }
+
+    /// The keys of a task, as an owner with the present policy reads them.
+    pub(super) fn keys(&self, partition: Partition) -> Keys {
+        let mut keys = Keys::for_order(KeyHasher::new(1), &self.policy.order);
+        for entry in self.state_topic(partition) {
+            let headers = || entry.headers.clone();
+            keys.take_record(
+                entry.offset,
+                entry.key.as_deref(),
+                entry.value.as_deref(),
+                headers,
+            )
+            .unwrap();
+        }
+        keys
+    }
+
+    fn restore_state(&self, partition: Partition, found: &mut Restored) {
+        let mut keys = self.keys(partition);
+        assert_eq!((keys.misfits(), keys.ignored_stops()), (0, 0));
+        if let Some(offsets) = &mut keys.offsets {
+            offsets.has_history = self.offsets.keys().any(|(of, _)| *of == partition);
+        }
+        found.keys = keys.is_needed().then(|| Box::new(keys));
+        found.has_unordered_retries =
+            has_unordered_retries(&self.policy.order, found.mark, found.keys.as_deref(), None);
+        let mut deferrals = StoredDeferrals::default();
+        for entry in self.state_topic(partition) {
+            deferrals.take(entry.offset, entry.key.as_deref(), entry.value.as_deref());
+        }
+        let source = SourceId::new(&self.policy.source, None);
+        *found.finished.deferrals =
+            deferrals.restore(source, found.mark.and_then(|mark| mark.deferred));
+    }
+
+    fn log(&self, partition: Partition, lane: Lane) -> &[Record] {
+        self.logs.get(&(partition, lane)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The response to a background read. A scan ends after eight records.
+    fn read(&self, output: Output) -> Option<Input> {
+        let at = |log: &[Record], offset: &Offset| log[usize::try_from(offset.0).unwrap()].clone();
+        Some(match output {
+            Output::ScanRetries(mut scan) => {
+                let log = self.log(scan.partition, scan.lane);
+                let offsets = (scan.offsets.start.0..scan.offsets.end.0).map(Offset);
+                scan.records = offsets.take(8).map(|offset| at(log, &offset)).collect();
+                scan.offsets.start = scan.records.last()?.offset.next();
+                Input::RetriesScanned(scan)
+            }
+            Output::LoadHeld(load) => {
+                let log = self.state_topic(load.partition);
+                Input::HeldLoaded(LoadedHeld {
+                    partition: load.partition,
+                    epoch: load.epoch,
+                    entries: load.offsets.iter().map(|offset| at(&log, offset)).collect(),
+                })
+            }
+            Output::LoadDeferred(mut load) => {
+                let log = match load.from {
+                    LoadFrom::Source => self.log(load.partition, Lane::Source).to_vec(),
+                    LoadFrom::State => self.state_topic(load.partition),
+                };
+                for offset in std::mem::take(&mut load.offsets) {
+                    load.add(at(&log, &offset));
+                }
+                Input::DeferredLoaded(load)
+            }
+            Output::FindEnd(lookup) => Input::EndOffset(FoundEnd {
+                partition: lookup.partition,
+                epoch: lookup.epoch,
+                lane: lookup.lane,
+                end: self.end(lookup.partition, lookup.lane),
+            }),
+            _ => return None,
+        })
+    }
+
+    /// The offsets that these writes get in the state topic, by their indexes.
+    fn state_offsets(&self, writes: &[Write]) -> Vec<(usize, Offset)> {
+        let mut ends = BTreeMap::new();
+        let mut offsets = Vec::new();
+        for (index, write) in writes.iter().enumerate() {
+            if write.target == Target::State {
+                let length = || self.state_topic(write.partition).len().try_into().unwrap();
+                let end = ends
+                    .entry(write.partition)
+                    .or_insert_with(|| Offset(length()));
+                offsets.push((index, *end));
+                *end = end.next();
+            }
+        }
+        offsets
     }
 
     /// Kills the process, and sets the source offsets to 0 as another client would.
@@ -372,8 +485,18 @@ impl Deployment {
                     }
                 }
                 Output::Report(Report::InvariantViolated(_)) => self.worker.others.push(action),
+                _ if self.has_state_topic => {
+                    let response = self.read(action);
+                    self.answers
+                        .extend(response.map(|input| (at + self.takes, input)));
+                }
                 _ => {}
             }
+        }
+        if self.dies_after_commits.take_if(|left| *left == 0).is_some() {
+            self.deaths += 1;
+            self.restart();
+            return true;
         }
         let engine = &self.worker.engine;
         let floor = (engine.isolation_request().wants
@@ -420,6 +543,14 @@ impl Deployment {
             };
             self.append(write.partition, lane, guard_fixture::as_record(write, 0));
         }
+        if self.has_state_topic {
+            let offsets = self.state_offsets(&writes);
+            self.worker.handle(Input::Stored {
+                transaction: id,
+                offsets,
+            });
+        }
+        self.dies_after_commits = self.dies_after_commits.map(|left| left - 1);
         self.written.extend(writes);
         Some(Input::Transacted {
             transaction: id,

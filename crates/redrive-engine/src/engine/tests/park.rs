@@ -397,18 +397,14 @@ fn parked_records_are_incompatible_with_an_order_that_would_not_release_them_in_
     let mut with_versions = fixture.policy.clone();
     by_partition.order.key = OrderKey::Partition;
     with_versions.order.mode = OrderMode::Latest(latest_parked());
-    for policy in [
-        policy(&[5]),
-        guarded(latest()),
-        contiguous(60),
-        by_partition,
-        with_versions,
-    ] {
+    for policy in [contiguous(60), by_partition, with_versions] {
         fixture.policy = policy;
         assert_eq!(fixture.keys().misfits(), 3, "{:?}", fixture.policy.order);
     }
-    fixture.policy = parking();
-    assert_eq!(fixture.keys().misfits(), 0);
+    for policy in [parking(), policy(&[5]), guarded(latest())] {
+        fixture.policy = policy;
+        assert_eq!(fixture.keys().misfits(), 0, "{:?}", fixture.policy.order);
+    }
 }
 
 #[test]

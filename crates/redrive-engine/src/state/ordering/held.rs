@@ -60,7 +60,7 @@ pub(crate) struct HeldRecords {
     last_stored: Option<Offset>,
     reload: ReloadQueue,
     pub(crate) orphan_check: Option<OrphanCheck>,
-    /// Keys whose entry in the state topic lists more blockers than [`KeyState::committed`], with
+    /// Keys whose entry in the state topic lists other blockers than [`KeyState::committed`], with
     /// their bytes.
     outdated: BTreeMap<KeyHash, Bytes>,
     /// The retries that an orphan check has not found, and that block their keys until they are
@@ -161,7 +161,7 @@ impl KeyState {
     pub(crate) fn next_position(&self) -> i64 {
         self.records
             .last_key_value()
-            .map_or(0, |(last, _)| last.saturating_add(1))
+            .map_or(0, |(last, _)| last.saturating_add(1).max(0))
     }
 
     /// Whether a known record may still close the gap between the newest applied version and this
@@ -484,7 +484,7 @@ impl HeldRecords {
         if stage != HeldStage::Held {
             return None;
         }
-        state.blockers.waiting.is_empty().then_some(position)
+        (!state.blockers.precede(position)).then_some(position)
     }
 
     /// Releases a held record to this offset of `Lane::Held`. An evicted record is queued

@@ -7,6 +7,7 @@ use hashbrown::hash_map::Entry as MapEntry;
 use redrive_core::admission::{BlockedBy, KeyView, is_current, is_forced};
 use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::job;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
 use redrive_core::state::repartition::Placed;
 use redrive_core::state::{
@@ -17,7 +18,7 @@ use redrive_core::time::Monotonic;
 use super::attempts::{AttemptedVersions, Unapplied};
 use super::clock::GapClock;
 use super::expiry::ExpiryPass;
-use super::held::HeldRecords;
+use super::held::{HeldRecords, KeyState};
 use super::offsets::OffsetVersions;
 use super::source_index::SourceIndex;
 use super::stops::Stops;
@@ -192,10 +193,16 @@ impl KeyStore {
         self.held.wake(key);
     }
 
+    /// Whether a copy of this record can be among the unlisted retries of its key. It must differ from
+    /// those that come to a blocked key for the first time.
+    pub(crate) fn may_count(&self, envelope: &Envelope) -> bool {
+        envelope.life.replay.is_none() && (self.mode == OrderMode::Strict || was_called(envelope))
+    }
+
     /// Whether a new record of a key would be parked.
     pub(crate) fn would_park(&self, key: KeyHash) -> bool {
         let state = self.held.get(key);
-        state.is_some_and(|state| !state.blockers.waiting.is_empty() || state.has_unreleased())
+        state.is_some_and(|state| state.blockers.has_retries() || state.has_unreleased())
             || self.stops.contains(key)
     }
 
@@ -235,7 +242,13 @@ impl KeyStore {
             newest,
             attempts: self.attempts.get(key),
             source_order: self.source_order.as_ref().map(|order| (order, key)),
-            retry: state.and_then(|state| BlockedBy::retry_in(&state.blockers, envelope)),
+            retry: state.and_then(|KeyState { blockers, .. }| match position {
+                Some(position) => blockers.precede(position).then_some(BlockedBy::Another),
+                None if blockers.unlisted > 0 && self.may_count(envelope) => {
+                    Some(BlockedBy::Itself)
+                }
+                None => BlockedBy::retry_in(blockers, envelope),
+            }),
             stop: is_stopped
                 .then(|| BlockedBy::itself_if(self.stops.is_replayed_by(key, envelope))),
             epoch: tails.map(|tails| tails.epoch),
@@ -464,4 +477,8 @@ pub(crate) fn dead_predecessor(settled: &Settled) -> Option<Box<DeadPredecessor>
             followed_to: None,
         })
     })
+}
+
+pub(crate) fn was_called(envelope: &Envelope) -> bool {
+    envelope.life.executions > 0 || job::is_open(envelope)
 }

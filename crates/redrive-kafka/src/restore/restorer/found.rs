@@ -10,7 +10,8 @@ use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::last_commit::CommitHistory;
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::read::{
-    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
+    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, RetryScan,
+    TaskRestore,
 };
 
 /// A result or report from a background thread.
@@ -54,6 +55,8 @@ pub enum BackgroundResult {
     Record(FoundRecord),
     /// The last record of each key in a range of the source.
     SourceScan(Box<SourceScan>),
+    /// The next waiting records of a lane.
+    RetryScan(Box<RetryScan>),
     /// The task cannot start, because redrive's own topics have fewer partitions than the source.
     /// Reported once; the request stays pending.
     TooFewPartitions {

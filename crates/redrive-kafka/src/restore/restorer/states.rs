@@ -312,12 +312,7 @@ impl StateReader {
         pipeline: &Pipeline,
         partition: Partition,
     ) -> Result<RestoredState, NotRead> {
-        let Some(PartitionRestore {
-            entries,
-            order: (_, order),
-            ..
-        }) = self.readings.remove(&partition)
-        else {
+        let Some(PartitionRestore { entries, .. }) = self.readings.remove(&partition) else {
             return Err(NotRead::Yet(String::new()));
         };
         self.rest();
@@ -326,7 +321,7 @@ impl StateReader {
                 "`{}/{partition}`: {why}",
                 pipeline.state.name
             ))),
-            None => Ok(entries.into_state(&order)),
+            None => Ok(entries.into_state()),
         }
     }
 

@@ -9,7 +9,7 @@ use crate::restore::entries::{NotRead, Positions, RestoredState};
 use crate::restore::restorer::RestoreLoop;
 use crate::restore::restorer::growth::Pauses;
 use redrive_core::record::position::{InitialPartitionCount, Lane, Partition};
-use redrive_core::state::commit_mark::{CommitMark, ResumeState};
+use redrive_core::state::commit_mark::{CommitMark, Parking, ResumeState};
 use redrive_core::state::deferred::SourceId;
 use redrive_core::state::finished::{FinishedEntries, RestoredFinished};
 use redrive_core::state::last_commit::CommitHistory;
@@ -160,7 +160,9 @@ impl<'a> StoredTask<'a> {
 
     /// Adds to the state of the keys what only other topics show.
     fn complete_keys(&self, keys: &mut Keys, barrier: &Barrier) -> Result<(), NotRead> {
-        if !keys.blockers.is_empty() {
+        let order = &self.restorer.pipeline.policy.order;
+        let is_new_order = self.committed.mark.and_then(|mark| mark.parking) != Parking::of(order);
+        if order.holds() && (is_new_order || !keys.blockers.is_empty()) {
             keys.has_unread_tier = self.restorer.has_unread_tier(&self.positions)?;
         }
         // A task commits its base with its first positions. If it has only those, or takes over from

@@ -106,6 +106,7 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
                 "DeferredLoaded p{partition} {read:?}, compacted {compacted:?}, log start {start:?}"
             )
         }
+        Input::RetriesScanned(scan) => write!(f, "RetriesScanned {}", scan.records.len()),
         Input::SourceScanned(scan) => write!(f, "SourceScanned {:?}", scan.offsets),
         Input::RecordRead(FoundRecord { at, record }) => {
             write!(f, "Sought {}: {}", delivery(at), record.is_some())

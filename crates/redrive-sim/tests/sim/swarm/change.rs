@@ -1,15 +1,15 @@
-//! Runs a plan in which the source grows, an order setting is turned on, or commits tear, under load.
+//! Runs a plan in which the source grows, the order is turned off or on, or commits tear, under load.
 //!
 //! The checker's models know one order setting, one task for each key and whole transactions, so they
-//! cannot follow such a run. It is judged at the handler, across tasks, and by the outputs. A task may wait only as
-//! `topics plan` has predicted.
+//! cannot follow such a run. It is judged at the handler, across tasks, and by the outputs. A task may stop
+//! reading its source only because that has grown.
 
 mod grow;
+mod order;
 mod rows;
 mod tears;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::fingerprint;
 use redrive_core::state::repartition::PlacementCheck;
-use redrive_core::state::{OrderStart, has_unordered_retries};
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::read::TaskRestore;
 use redrive_engine::{Input, SourceWait};
@@ -49,9 +48,9 @@ pub(crate) struct Changes {
     has_ended: bool,
     /// Whether it has ended with a stopped key.
     needs_operator: bool,
-    /// What `topics plan` said when a slot last restored a task.
-    verdicts: BTreeMap<(usize, Partition), OrderStart>,
-    /// The first wait that the plan did not announce.
+    /// Whether each writer has had offsets as versions, which its offset metadata would say.
+    offset_guards: BTreeMap<u64, bool>,
+    /// The first wait or loss that the change does not explain.
     surprise: Option<String>,
 }
 
@@ -131,7 +130,7 @@ impl World {
         let root = RecordOrigin { place, offset };
         self.checker.root_written(root, &self.plan, self.now);
         let mut machines = self.slots.iter().flat_map(|slot| &slot.machine);
-        let is_ordered = self.plan.policy_at(self.now).order.keeps_state()
+        let is_ordered = self.has_order_for_good()
             && machines.all(|machine| machine.policy().order.keeps_state());
         self.changes.rows.on_written(root, is_ordered);
         let has_versions = !self.plan.policy.order.versions().is_empty();
@@ -152,33 +151,7 @@ impl World {
 
     /// Adds what the restorer finds out about a change.
     pub(crate) fn restore_change(&mut self, slot: usize, partition: i32, found: &mut Restored) {
-        let machine = self.slots[slot].machine.as_ref().expect("a running worker");
-        let order = &machine.policy().order;
-        found.keys.take_if(|_| !order.keeps_state());
-        let offsets = found.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
-        if let Some(offsets) = offsets.filter(|_| found.mark.is_some()) {
-            offsets.has_history = true;
-        }
-        let tiers = self
-            .cluster
-            .lanes()
-            .filter(|lane| matches!(lane, Lane::Tier(_)));
-        let unread = tiers.map(|tier| {
-            let place = TopicPartition::lane(tier, partition);
-            let next = self
-                .cluster
-                .committed(place)
-                .map_or(0, |committed| committed.offset);
-            Ok::<_, Infallible>((self.cluster.log(place).last_stable() - next).max(0) as u64)
-        });
-        let Ok(verdict) =
-            OrderStart::predict(order, found.mark, found.keys.as_deref(), None, unread);
-        let task = (slot, Partition(partition));
-        self.changes.verdicts.insert(task, verdict);
-        if self.bug != Some(Bug::EarlierRetriesIgnored) {
-            found.has_unordered_retries =
-                has_unordered_retries(order, found.mark, found.keys.as_deref(), None);
-        }
+        self.restore_order(slot, partition, found);
         if let Some(growth) = self.growth()
             && self.bug != Some(Bug::MovedKeysRead)
         {
@@ -199,24 +172,15 @@ impl World {
         (0..self.slots.len()).for_each(|slot| self.count_partitions(slot, None));
     }
 
-    pub(crate) fn source_waits(&mut self, slot: usize, task: Partition, wait: Option<SourceWait>) {
-        let verdict = self.changes.verdicts.get(&(slot, task));
-        let is_announced = match wait {
-            None => true,
-            Some(SourceWait::UnorderedRetries) => verdict == Some(&OrderStart::AwaitsRetries),
-            Some(SourceWait::Grown | SourceWait::Misplaced(_)) => {
-                self.growth().is_some_and(|growth| self.now >= growth.at)
-            }
-        };
-        if !is_announced {
-            let detail = format!("task {task} reports {wait:?} after the verdict {verdict:?}");
+    pub(crate) fn source_waits(&mut self, task: Partition, wait: Option<SourceWait>) {
+        if wait.is_some() && self.growth().is_none_or(|growth| self.now < growth.at) {
+            let detail = format!("task {task} reports {wait:?}, but the source has not grown");
             self.changes.surprise.get_or_insert(detail);
         }
         self.reached.extend(wait.map(|wait| {
             Situation::Swarm(match wait {
                 SourceWait::Grown => "stopped at a moved key",
                 SourceWait::Misplaced(_) => "stopped by a late producer",
-                SourceWait::UnorderedRetries => "earlier retries awaited",
             })
         }));
     }

@@ -70,7 +70,7 @@ const SITUATIONS: [&str; 57] = [
     "grown under load",
     "grown in rounds",
     "growth refused",
-    "earlier retries awaited",
+    "earlier retries scanned",
     "torn records completed",
     "torn offsets completed",
     "torn commit undone",

@@ -12,6 +12,9 @@ const MAX_OVERFLOW_RANGES: usize = 256;
 /// Applies the next settled record of the key.
 pub(super) fn update_blockers(blockers: &mut Blockers, settled: &Settled) {
     update_retries(blockers, settled);
+    if settled.is_unlisted && !keeps_waiting(settled) {
+        blockers.unlisted = blockers.unlisted.saturating_sub(1);
+    }
     blockers.dead = match &settled.dead_predecessor {
         Some(dead) => Some((**dead).clone()),
         None => blockers
@@ -19,6 +22,19 @@ pub(super) fn update_blockers(blockers: &mut Blockers, settled: &Settled) {
             .take()
             .filter(|dead| !is_passed(dead, settled)),
     };
+}
+
+/// Whether a record only moves to another place, without having passed the guard.
+pub(super) const fn keeps_waiting(settled: &Settled) -> bool {
+    matches!(
+        settled.fate,
+        Disposition::Hop { .. }
+            | Disposition::Defer
+            | Disposition::Store {
+                blocks_key: false,
+                ..
+            }
+    )
 }
 
 /// The version of a record that is or was set aside in a tier, for lack of room to hold it.
@@ -44,8 +60,13 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
         }
         // It keeps waiting as before.
         Disposition::Hop { .. } if settled.life_before_guard.is_none() => return,
-        // Without versions a retry is never held, so this is a copy that was read after a rewind.
-        Disposition::Hold { .. } if settled.envelope.version.is_none() => return,
+        // After a rewind, a source record can have the position of the retry.
+        Disposition::Hold { .. }
+            if settled.envelope.version.is_none()
+                && settled.read_from.is_source_record(settled.id.lane) =>
+        {
+            return;
+        }
         Disposition::Defer | Disposition::Store { .. } | Disposition::Answered(_) => return,
         Disposition::Hop { .. }
         | Disposition::Emit(_)

@@ -5,17 +5,20 @@
 //!    requested.
 //! 2. A record is removed from the list when any fate of it is committed.
 //! 3. Once all tiers are committed up to those offsets, the rest of the list is in none of them.
+//!
+//! The scan of a task with a new order uses the same list, and reads the tiers ahead instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rangemap::RangeInclusiveSet;
 
-use super::blocking::overflow_version;
+use super::blocking::{keeps_waiting, overflow_version};
 use super::{HeldRecords, LISTED_KEY_BYTES};
 use crate::delivery::Settled;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Origin};
+use redrive_core::state::Blockers;
 use redrive_core::state::compact::CompactMap;
 use redrive_core::state::guard::{KeyHash, Version};
 
@@ -29,6 +32,8 @@ pub(crate) struct OrphanCheck {
     pub(crate) ends: BTreeMap<Lane, Offset>,
     waiting: CompactMap<Origin, KeyHash>,
     aside: BTreeMap<KeyHash, RangeInclusiveSet<i64>>,
+    /// The keys with unlisted retries, of which none has been seen to keep waiting.
+    unlisted: BTreeSet<KeyHash>,
 }
 
 impl OrphanCheck {
@@ -43,6 +48,19 @@ impl OrphanCheck {
             && let Some(versions) = self.aside.get_mut(&key)
         {
             versions.remove(version..=version);
+        }
+        if let Some(key) = settled.key
+            && settled.is_unlisted
+            && keeps_waiting(settled)
+        {
+            self.unlisted.remove(&key);
+        }
+    }
+
+    /// A scan has found this record of a key.
+    pub(crate) fn confirm(&mut self, position: &Origin, key: KeyHash) {
+        if self.waiting.get(position) == Some(key) {
+            self.waiting.remove(position);
         }
     }
 }
@@ -59,12 +77,18 @@ impl HeldRecords {
         {
             return false;
         }
+        self.orphan_check = self.list_blockers(has_stored);
+        self.orphan_check.is_some()
+    }
+
+    fn list_blockers(&self, has_stored: impl Fn(&[u8]) -> bool) -> Option<OrphanCheck> {
+        let mut check: Option<OrphanCheck> = None;
         for (key, state) in self
             .keys
             .iter()
             .filter(|(_, state)| state.committed.in_tiers() && !has_stored(&state.name))
         {
-            let check = self.orphan_check.get_or_insert_default();
+            let check = check.get_or_insert_default();
             let listed = &state.committed;
             for blocker in &listed.waiting {
                 check.waiting.insert(&blocker.origin, &key);
@@ -72,8 +96,40 @@ impl HeldRecords {
             if !listed.aside.is_empty() {
                 check.aside.insert(key, listed.aside.clone());
             }
+            if listed.unlisted > 0 {
+                check.unlisted.insert(key);
+            }
         }
-        self.orphan_check.is_some()
+        check
+    }
+
+    /// Returns the blockers that a scan must confirm. It counts the unlisted retries again.
+    pub(crate) fn start_scan(&mut self) -> OrphanCheck {
+        let mut check = self.list_blockers(|_| false).unwrap_or_default();
+        for key in std::mem::take(&mut check.unlisted) {
+            self.correct_blockers(key, None, |blockers| blockers.unlisted = 0);
+        }
+        check
+    }
+
+    /// Changes the blockers of a key without a record's fate. A key without blockers needs its `name`.
+    /// No transaction with corrections may be open.
+    pub(crate) fn correct_blockers(
+        &mut self,
+        key: KeyHash,
+        name: Option<&[u8]>,
+        correct: impl Fn(&mut Blockers),
+    ) {
+        self.keys.change(key, |state| {
+            if let Some(name) = name {
+                state.name = Bytes::copy_from_slice(name);
+            }
+            correct(&mut state.blockers);
+            correct(&mut state.committed);
+            self.outdated
+                .entry(key)
+                .or_insert_with(|| state.name.clone());
+        });
     }
 
     /// Removes the blockers that were not seen, except for one of each key that `needs_dead_letter`.
@@ -85,42 +141,50 @@ impl HeldRecords {
     ) -> Vec<Origin> {
         let mut check = self.orphan_check.take().unwrap_or_default();
         uncommitted.for_each(|settled| check.mark_seen(settled));
-        let OrphanCheck {
-            mut waiting,
-            mut aside,
-            ..
-        } = check;
-        let missing = waiting.keys().collect();
-        waiting.retain(|position, key| {
+        let missing = check.waiting.keys().collect();
+        check.waiting.retain(|position, key| {
             let is_lost = needs_dead_letter(*key);
             if is_lost {
                 self.lost_retries.insert(*key, position.clone());
             }
             !is_lost
         });
-        aside.retain(|_, versions| !versions.is_empty());
-        for key in waiting.values().chain(aside.keys().copied()) {
-            if !self.keys.contains(key) {
+        check.aside.retain(|_, versions| !versions.is_empty());
+        self.remove_unseen(&check);
+        missing
+    }
+
+    /// Removes the blockers that are still on the list of a check or a scan.
+    pub(crate) fn remove_unseen(&mut self, check: &OrphanCheck) {
+        let OrphanCheck {
+            waiting,
+            aside,
+            unlisted,
+            ..
+        } = check;
+        for key in waiting
+            .values()
+            .chain(aside.keys().chain(unlisted).copied())
+        {
+            let state = self.keys.get(key);
+            if !state.is_some_and(|state| state.committed.in_tiers()) {
                 continue;
             }
-            self.keys.change(key, |state| {
-                for blockers in [&mut state.blockers, &mut state.committed] {
-                    blockers
-                        .waiting
-                        .retain(|blocker| !waiting.contains_key(&blocker.origin));
-                    aside
-                        .get(&key)
-                        .into_iter()
-                        .flat_map(RangeInclusiveSet::iter)
-                        .for_each(|run| blockers.aside.remove(run.clone()));
+            self.correct_blockers(key, None, |blockers| {
+                blockers
+                    .waiting
+                    .retain(|blocker| !waiting.contains_key(&blocker.origin));
+                aside
+                    .get(&key)
+                    .into_iter()
+                    .flat_map(RangeInclusiveSet::iter)
+                    .for_each(|run| blockers.aside.remove(run.clone()));
+                if unlisted.contains(&key) {
+                    blockers.unlisted = 0;
                 }
-                self.outdated
-                    .entry(key)
-                    .or_insert_with(|| state.name.clone());
             });
             self.wake(key);
         }
-        missing
     }
 
     /// The key, its bytes and the position of the next lost retry that needs a dead letter.
@@ -129,7 +193,7 @@ impl HeldRecords {
         Some((key, self.keys.get(key)?.name.clone(), position))
     }
 
-    /// The keys whose entries still list removed blockers, as many as the next transaction
+    /// The keys whose entries have outdated blockers, as many as the next transaction
     /// corrects.
     pub(crate) fn outdated(&self) -> impl ExactSizeIterator<Item = (&KeyHash, &Bytes)> {
         self.outdated.iter().take(MAX_CORRECTIONS)

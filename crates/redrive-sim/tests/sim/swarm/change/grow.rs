@@ -7,7 +7,6 @@ use redrive_core::operator::control::Command as Request;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::Keys;
-use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::{
     Backlog, Layout, NextStep, Placed, Put, Reads, StateSnapshot, opening_entries, reopening_entry,
 };
@@ -130,18 +129,7 @@ impl World {
     }
 
     pub(super) fn keys_of(&self, partition: i32) -> Keys {
-        let mut keys = Keys::for_order(KeyHasher::new(0), &self.plan.policy.order);
-        for record in self.committed_records(Topic::State, partition) {
-            let headers = || record.headers.clone();
-            keys.take_record(
-                record.offset,
-                record.key.as_deref(),
-                record.value.as_deref(),
-                headers,
-            )
-            .expect("a readable entry");
-        }
-        keys
+        self.keys_under(&self.plan.policy.order, partition)
     }
 
     /// Also returns the source position of each task.
