@@ -34,6 +34,8 @@ pub(super) struct Deployment {
     pub(super) worker: Worker,
     pub(super) handler: Handler,
     pub(super) jobs: Jobs,
+    /// Decodes each record of a lane.
+    pub(super) codec: fn(&mut Record),
     /// If set, the next owner has routes to two servers, and this chooses a record's.
     pub(super) router: Option<fn(&Envelope) -> usize>,
     /// The results of the next verifications. After those, the result is "not applied".
@@ -69,6 +71,7 @@ impl Deployment {
             policy,
             handler: Box::new(|_| Some(done())),
             jobs: Box::new(|_, _| done().into()),
+            codec: |_| {},
             router: None,
             findings: VecDeque::new(),
             takes: 1,
@@ -307,7 +310,8 @@ impl Deployment {
         )
     }
 
-    pub(super) fn append(&mut self, partition: Partition, lane: Lane, record: Record) {
+    pub(super) fn append(&mut self, partition: Partition, lane: Lane, mut record: Record) {
+        (self.codec)(&mut record);
         let offset = self.end(partition, lane);
         self.logs
             .entry((partition, lane))

@@ -9,6 +9,7 @@ use redrive_core::config::policy::{Latest, OrderKey, OrderMode, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::operator::control::Command;
 use redrive_core::record::HeaderName;
+use redrive_core::record::decoded::{Decoded, Found};
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::JobStatus;
 
@@ -343,15 +344,23 @@ fn with_sources_a_retry_blocks_only_the_key_of_its_own_topic() {
 }
 
 #[test]
-fn with_the_partition_as_the_key_every_record_waits_for_an_earlier_retry() {
+fn an_earlier_retry_blocks_the_order_key_in_its_value() {
     let mut deployment = unordered();
-    send(&mut deployment, &[("a", "1")]);
+    deployment.codec = |record| {
+        let id = record.value.as_ref().map(|value| value.slice(1..));
+        record.decoded = Some(Box::new(Ok(Decoded {
+            order_key: id.map(Found::Text),
+            ..Decoded::default()
+        })));
+    };
+    send(&mut deployment, &[("a", "1x")]);
     deployment.run(MINUTE);
-    send(&mut deployment, &[("b", "0")]);
-    deployment.policy.order.key = OrderKey::Partition;
+    send(&mut deployment, &[("b", "0x"), ("a", "0y")]);
+    deployment.policy.order.key = OrderKey::Value("/id".parse().unwrap());
     switch(&mut deployment, OrderMode::Key);
-    assert_eq!(run(&mut deployment, MINUTE), NONE);
+    assert_eq!(run(&mut deployment, MINUTE), [2]);
     assert_eq!(run(&mut deployment, HOUR), [0, 1]);
+    assert_nothing_is_left(&deployment);
 }
 
 #[test]
