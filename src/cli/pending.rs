@@ -23,6 +23,7 @@ use redrive_core::time::lasting;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
+use redrive_ops::request::BacklogFate;
 use redrive_topology::model::Topology;
 
 /// The requests that are in memory at a time.
@@ -64,7 +65,16 @@ enum PendingCommand {
     Expedite(WithdrawArgs),
     /// Cancel waiting records: they become `cancelled` dead letters with closed cases. Dry run
     /// without --yes
-    Cancel(WithdrawArgs),
+    Cancel(CancelArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct CancelArgs {
+    /// Also turn the records that wait behind them into dead letters, without calls
+    #[arg(long)]
+    dead_letter_backlog: bool,
+    #[command(flatten)]
+    withdraw: WithdrawArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -106,9 +116,10 @@ pub(crate) fn run(
     let positional = match &*args.command {
         PendingCommand::Ls { selection, .. }
         | PendingCommand::Expedite(WithdrawArgs { selection, .. })
-        | PendingCommand::Cancel(WithdrawArgs { selection, .. }) => {
-            selection.terms.cases.as_slice()
-        }
+        | PendingCommand::Cancel(CancelArgs {
+            withdraw: WithdrawArgs { selection, .. },
+            ..
+        }) => selection.terms.cases.as_slice(),
         PendingCommand::Show { pipeline_name, .. } => pipeline_name.as_slice(),
     };
     match &*args.command {
@@ -148,11 +159,22 @@ fn run_in(args: &PendingArgs, context: &DlqContext, out: &mut dyn Write) -> Resu
             context,
             out,
         ),
-        PendingCommand::Expedite(args) => {
-            withdraw((PendingAction::Expedite, "expedite"), args, context, out)
-        }
+        PendingCommand::Expedite(args) => withdraw(
+            (PendingAction::Expedite, "expedite"),
+            BacklogFate::Handled,
+            args,
+            context,
+            out,
+        ),
         PendingCommand::Cancel(args) => {
-            withdraw((PendingAction::Cancel, "cancel"), args, context, out)
+            let fate = BacklogFate::of_option(args.dead_letter_backlog);
+            withdraw(
+                (PendingAction::Cancel, "cancel"),
+                fate,
+                &args.withdraw,
+                context,
+                out,
+            )
         }
     };
     context.warn();
@@ -250,6 +272,7 @@ fn show(
 
 fn withdraw(
     (intent, word): (PendingAction, &str),
+    fate: BacklogFate,
     args: &WithdrawArgs,
     context: &DlqContext,
     out: &mut dyn Write,
@@ -257,6 +280,7 @@ fn withdraw(
     let selection = &args.selection.without_pipeline();
     let actor = &args.request_args.requester()?.0;
     selection.check_for_change(args.all).map_err(not_prepared)?;
+    PendingRecords::new(&context.client).check_backlog(intent, fate)?;
     let selected = PendingRecords::new(&context.client).names(selection, intent)?;
     let mut names = selected.waiting;
     note_unselected(selection, (Some(intent), word), context)?;
@@ -276,8 +300,8 @@ fn withdraw(
         filter: selection.words(&context.client.redactor()),
     };
     let request = |name: &Origin| {
-        let held = selected.releasing.get(name).copied();
-        intent.to_request(name).releasing(held)
+        let backlog = selected.releasing.get(name);
+        intent.to_request(name).releasing(backlog, fate)
     };
     let prepare = |names: &[Origin]| names.iter().map(request).collect();
     let requests = Batches {

@@ -36,7 +36,7 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::copier::{self, CopierThread};
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::restorer::{BackgroundResult, Loss, Restorer};
-use redrive_kafka::task_reader::case_loader::CaseLoader;
+use redrive_kafka::task_reader::case_loader::{CaseLoader, LoadRequest};
 use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
@@ -52,6 +52,7 @@ pub(crate) mod fetch;
 pub(crate) mod fetch_requests;
 pub(crate) mod heartbeat;
 pub(crate) mod isolation;
+mod letter_check;
 pub(crate) mod mailbox;
 mod membership;
 mod outputs;
@@ -60,6 +61,7 @@ mod start;
 mod suspension;
 mod transactions;
 
+use letter_check::LetterCheck;
 use membership::Membership;
 pub(super) use start::WorkerSetup;
 use suspension::BrokerReachability;
@@ -107,6 +109,7 @@ pub(crate) struct WorkerLoop {
     isolation: IsolationHandle,
     restorer: Restorer,
     case_loader: CaseLoader,
+    letter_check: LetterCheck,
     held_reader: HeldReader,
     /// Present if the pipeline expires keys.
     expiry_scanner: Option<ExpiryScanner>,
@@ -230,6 +233,13 @@ impl WorkerLoop {
             |key| self.engine.held_behind(key),
             now.mono,
         );
+        if let Some(tasks) = self.letter_check.due(&stats, now.mono) {
+            let now = now.wall;
+            // If the thread cannot start, the next check tries again.
+            let _ = self
+                .case_loader
+                .read(LoadRequest::FirstLetters { tasks, now });
+        }
         self.heartbeat_publisher
             .publish(stats, &self.reporter, hung, now);
         self.reporter.advance(now.mono);
@@ -441,6 +451,7 @@ impl WorkerLoop {
                 self.decode(held.partition, held.epoch, |decoder| decoder.add_held(held));
             }
             BackgroundResult::Cases(cases) => self.inputs.push_back(Input::CasesLoaded(cases)),
+            BackgroundResult::FirstLetters(times) => self.engine.set_first_letters(&times),
             BackgroundResult::Record(record) => self.inputs.push_back(Input::RecordRead(record)),
             BackgroundResult::SourceScan(scan) => self.inputs.push_back(Input::SourceScanned(scan)),
             BackgroundResult::Expiry(keys) => self.inputs.push_back(Input::ExpiryScanned(keys)),

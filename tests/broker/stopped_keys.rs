@@ -18,14 +18,83 @@ fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
     guard::answer(attempt, value)
 }
 
-#[test]
-fn a_stopped_key_is_shown_and_can_be_released_after_its_case_has_expired() {
+fn strict_pipeline() -> TestPipeline {
     let handler = serve(answer);
     let draft = TopologyBuilder::new(Kafka::shared(), 1)
         .http(&handler.url)
         .tiers(&["30m"])
         .order("guard = \"strict\"\n");
-    let test = TestPipeline::of(&draft).served_by(handler);
+    TestPipeline::of(&draft).served_by(handler)
+}
+
+fn stdout(test: &TestPipeline, arguments: &[&str]) -> String {
+    redrive(&test.text, arguments).1
+}
+
+#[test]
+fn one_command_gives_up_the_backlog_of_a_stopped_key() {
+    let test = strict_pipeline();
+    test.produce([("k", "rejected"); 300]);
+    let _worker = test.run(0);
+    let close = [
+        "dlq", "close", "--all", "--as", "failed", "--note", "refunded",
+    ];
+    let close = [&close[..], &["--dead-letter-backlog"]].concat();
+    eventually("the dry run counts the backlog", || {
+        stdout(&test, &close).contains("299 held records would be dead-lettered")
+    });
+    eventually("`status` names the command", || {
+        stdout(&test, &["status"]).contains("--dead-letter-backlog")
+    });
+    let applied = stdout(&test, &[&close[..], &["--yes"]].concat());
+    assert!(applied.contains("applied"), "{applied}");
+    test.produce([("k", "a")]);
+    test.await_outputs(1);
+    assert_eq!(test.kafka.read(test.dlq()).len(), 300);
+}
+
+#[test]
+fn the_cases_of_a_recreated_dead_letter_topic_have_lost_their_evidence_and_can_be_closed() {
+    let test = strict_pipeline();
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    test.produce(keys.map(|key| (key, "rejected")));
+    test.produce(keys.map(|key| (key, "next")));
+    let worker = test.run(0);
+    eventually("all keys are stopped", || {
+        test.kafka.read(test.dlq()).len() == 6
+    });
+    assert_eq!(worker.end().code(), Some(0));
+    test.kafka.delete(test.dlq());
+    eventually("the topic is recreated", || {
+        redrive(&test.text, &["topics", "apply"]);
+        let listed = stdout(
+            &test,
+            &["dlq", "ls", "--state", "evidence-lost", "--output", "json"],
+        );
+        listed.matches("\"evidence-lost\"").count() == 6
+    });
+    let _worker = test.run(0);
+    eventually("the worker counts them", || {
+        let lag = stdout(&test, &["lag", "--output", "json"]);
+        lag.replace(' ', "").contains("\"evidence-lost\":6,")
+    });
+    let close = [
+        "dlq",
+        "close",
+        "--state",
+        "evidence-lost",
+        "--as",
+        "failed",
+        "--note",
+        "lost",
+    ];
+    stdout(&test, &[&close[..], &["--yes"]].concat());
+    test.await_outputs(6);
+}
+
+#[test]
+fn a_stopped_key_is_shown_and_can_be_released_after_its_case_has_expired() {
+    let test = strict_pipeline();
     test.produce([
         ("k", "rejected"),
         ("k", "a"),

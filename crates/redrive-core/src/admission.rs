@@ -200,8 +200,10 @@ fn wait_for_turn(
         return key.retry.is_some().then_some(Hold::Turn);
     }
     let is_copy = candidate.read_as == ReadAs::Copy;
-    // After a rewind, a source record can have the position of the retry.
-    let is_blocker = key.retry == Some(BlockedBy::Itself) && (is_copy || !order.uses_offsets());
+    // After a rewind or in a recreated source, a source record can have the position of the retry. It
+    // may take that place only if its own version then decides about the retry.
+    let has_own_version = envelope.version.is_some() && !order.uses_offsets();
+    let is_blocker = key.retry == Some(BlockedBy::Itself) && (is_copy || has_own_version);
     if is_blocker || !(key.retry.is_some() || key.has_earlier_held) {
         return None;
     }

@@ -23,6 +23,7 @@ use redrive_core::worker::event::{Dropped, Target, Write};
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled, replayed_case};
 use crate::state::control::cases::StagedCases;
+use crate::state::ordering::KeyOrder;
 use crate::{returns, write};
 
 const OVERTAKEN_NOTE: &str = "a later record of its key may have taken effect";
@@ -32,6 +33,7 @@ const OVERTAKEN_NOTE: &str = "a later record of its key may have taken effect";
 pub(crate) fn write(
     staged: &mut StagedCases,
     index: &CaseIndex,
+    keys: &KeyOrder,
     settled: &Settled,
     cx: &Context<'_>,
     writes: &mut Vec<Write>,
@@ -39,6 +41,7 @@ pub(crate) fn write(
     let partition = settled.id.partition;
     let mut writer = CaseWriter {
         index,
+        keys,
         staged,
         partition,
         wording: Wording::of(cx.policy),
@@ -69,6 +72,7 @@ pub(crate) fn write(
 
 struct CaseWriter<'a> {
     index: &'a CaseIndex,
+    keys: &'a KeyOrder,
     staged: &'a mut StagedCases,
     partition: Partition,
     wording: Wording,
@@ -106,12 +110,16 @@ impl CaseWriter<'_> {
         let imported = is_import(&settled.envelope);
         // An imported case keeps its number if that is free.
         let before = replayed.unwrap_or(0).saturating_sub(u32::from(imported));
-        let id = id(self
+        let mut id = id(self
             .index
             .highest(origin)
             .max(staged)
             .max(before)
             .saturating_add(1));
+        // A stop outlives the entries of its case, and a recreated source has its origin again.
+        while self.keys.is_stopped_by(&id) && id.number < u32::MAX {
+            id.number += 1;
+        }
         let cancelled = verdict.reason == Reason::Cancelled && !imported;
         let case = Case {
             state: if cancelled {

@@ -105,6 +105,13 @@ impl Disposition {
         matches!(self, Self::DeadLetter(verdict) if verdict.reason != Reason::Cancelled)
     }
 
+    /// Whether it stops its key under `order = "strict"`.
+    pub(crate) fn stops_key(&self) -> bool {
+        let is_given_up =
+            matches!(self, Self::DeadLetter(verdict) if verdict.reason == Reason::PredecessorDead);
+        self.opens_case() && !is_given_up
+    }
+
     /// Whether it writes a case change or a replay receipt for this record.
     pub(crate) fn changes_case(&self, envelope: &Envelope) -> bool {
         envelope.life.replay.is_some()

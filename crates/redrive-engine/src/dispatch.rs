@@ -13,6 +13,7 @@ use redrive_core::config::policy::Policy;
 use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::position::{Epoch, Partition};
+use redrive_core::state::FailedRetries;
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::Batch;
@@ -296,6 +297,10 @@ impl Dispatcher {
         }
     }
 
+    pub(crate) fn restore_failing_keys(&mut self, task: &Task, failing: FailedRetries) {
+        party::count_restored(&mut self.counts.parties, failing, &task.order);
+    }
+
     pub(crate) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {
         self.turns.remove_task(task, now);
         self.in_flight = self.in_flight.saturating_sub(task.dispatch.in_flight());
@@ -536,6 +541,7 @@ pub(crate) const fn counts_as_flood(envelope: &Envelope, fate: &Disposition) -> 
             verdict.reason,
             Reason::Cancelled
                 | Reason::VersionBeforeFirst
+                | Reason::PredecessorDead
                 | Reason::VersionConflict
                 | Reason::VersionGap
                 | Reason::Expired

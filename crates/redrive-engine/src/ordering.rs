@@ -27,6 +27,7 @@ use crate::window::WindowEntry;
 
 pub(crate) use guard::{Skip, check_skip, skip_for_cancel};
 
+pub(crate) mod backlog;
 pub(crate) mod earlier_retries;
 pub(crate) mod expiry;
 pub(crate) mod gap;

@@ -15,7 +15,7 @@ use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::Deferral;
 use crate::dispatch::Dispatcher;
 use crate::lane::{CrashSuspects, LaneState};
-use crate::ordering::{expiry, gap, orphan_check};
+use crate::ordering::{backlog, expiry, gap, orphan_check};
 use crate::output::Output;
 use crate::state::tier_tally::TierTally;
 use crate::task::TaskPhase;
@@ -58,7 +58,9 @@ pub(crate) fn start(
         task.deferral.pause(tenant);
     }
     let leftovers = held_move::take_leftovers(&mut found, &cx.policy.order);
-    if let Some(keys) = found.keys.take() {
+    if let Some(mut keys) = found.keys.take() {
+        let failing = std::mem::take(&mut keys.failing);
+        let backlogs = backlog::unfinished(&keys);
         let first_deferred = task
             .deferral
             .stored()
@@ -67,6 +69,8 @@ pub(crate) fn start(
             .map(|record| record.offset);
         task.order
             .restore(*keys, &found, first_deferred, cx.policy, cx.now.wall);
+        backlog::restore(task, &backlogs);
+        dispatcher.restore_failing_keys(task, failing);
     }
     if task.order.has_obsolete_entries() {
         cx.commit_queue.request_if_changed(partition);

@@ -10,6 +10,7 @@
 //! `monitor` keeps the latest report and the `history` in a [`Feed`].
 //! Nothing here affects the fate of a record.
 
+mod blocked_key;
 pub mod cache;
 pub mod calls;
 mod cases;

@@ -7,12 +7,12 @@ use self::source::DeferredSource;
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
-use crate::dlq::key_heads::KeyHeads;
+use crate::dlq::key_heads::{Head, KeyHeads};
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::DeadLetterView;
 use crate::error::DlqError;
 use crate::record::origin_of;
-use crate::request::{PrepareError, PreparedRequest};
+use crate::request::{Backlog, BacklogFate, PrepareError, PreparedRequest, ReleasedKeys};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::{job, name};
@@ -122,8 +122,15 @@ pub struct SelectedNames {
     pub waiting: Vec<Origin>,
     /// The names in the selection that lead to no selected record.
     pub unmatched: Vec<Origin>,
-    /// The names whose cancel releases a key, each with the number of its held records.
-    pub releasing: BTreeMap<Origin, usize>,
+    /// The names whose cancel releases a key, each with the records behind it.
+    pub releasing: BTreeMap<Origin, Backlog>,
+}
+
+impl SelectedNames {
+    /// The keys that a cancel of all of them releases.
+    pub fn released_keys(&self) -> Option<ReleasedKeys> {
+        ReleasedKeys::of(self.releasing.values().map(|backlog| backlog.records))
+    }
 }
 
 /// Reads the records that wait in retry tiers or in the source. It writes nothing.
@@ -162,20 +169,26 @@ impl<'a> PendingRecords<'a> {
         action: PendingAction,
     ) -> Result<SelectedNames, DlqError> {
         let mut names = Vec::new();
-        let heads = match action {
-            PendingAction::Cancel => KeyHeads::read(self.client)?,
-            PendingAction::Expedite => KeyHeads::default(),
-        };
-        let mut releasing = BTreeMap::new();
+        let is_source = |name: &Origin| name.topic.as_str() == SOURCE_LANE;
+        let may_release =
+            action == PendingAction::Cancel && self.client.pipeline.policy.order.parks();
+        let mut candidates = Vec::new();
         let unmatched = self.scan(selection, Some(action), |pending| {
-            if let Some(held) = heads.held_behind_pending(&pending.letter) {
-                releasing.insert(pending.name.clone(), held);
+            if may_release && !is_source(&pending.name) {
+                let heads = Head::of_pending(&pending.letter).into_iter();
+                candidates.extend(heads.map(|head| (pending.name.clone(), head)));
             }
             names.push(pending.name);
         })?;
+        // The keys are read after the records, so that none is missed.
+        let wanted = candidates.iter().map(|(_, head)| head.clone()).collect();
+        let heads = KeyHeads::behind(self.client, &wanted)?;
+        let releasing = candidates
+            .into_iter()
+            .filter_map(|(name, head)| Some((name, heads.backlog(&head)?.clone())))
+            .collect();
         // Tombstones are read apart from the other source records. A replay follows the order of the
         // dead letters, so that must be the order of the source.
-        let is_source = |name: &Origin| name.topic.as_str() == SOURCE_LANE;
         names.sort_by_key(|name| is_source(name).then_some(name.offset));
         Ok(SelectedNames {
             waiting: names,
@@ -219,6 +232,19 @@ impl<'a> PendingRecords<'a> {
         view.class = "none".to_owned();
         view.reason = reason.to_owned();
         view
+    }
+
+    /// Fails if `action` cannot give this fate to the records behind the selected ones.
+    pub fn check_backlog(&self, action: PendingAction, fate: BacklogFate) -> Result<(), DlqError> {
+        let why = match (fate, action) {
+            (BacklogFate::Handled, _) => return Ok(()),
+            (_, PendingAction::Expedite) => "only a cancel can dead-letter a backlog",
+            _ if self.client.pipeline.policy.order.parks() => return Ok(()),
+            _ => "with this `order`, no backlog waits behind a retry",
+        };
+        Err(DlqError::Input(format!(
+            "{why}\nhint: leave the option out"
+        )))
     }
 
     /// Whether later versions of a record's key keep waiting after this action.

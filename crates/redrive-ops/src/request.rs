@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use crate::audit::{AuditAction, AuditLog};
 use crate::client::PipelineClient;
 use crate::control::{ControlResult, RequestResult};
+pub use crate::dlq::key_heads::Backlog;
 use crate::error::DlqError;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
@@ -21,12 +22,39 @@ pub struct PreparedRequest {
     pub subject: String,
     /// Why the task owner is expected to refuse the request.
     pub obstacle: Option<String>,
-    /// Set if the request releases a key: the number of its held records.
+    /// Set if the request releases a key: the number of records that wait behind it.
     pub releases: Option<usize>,
     pub(crate) task: Partition,
     pub(crate) command: Command,
     /// A follow-up that is sent once `command` is applied.
     pub(crate) then: Option<Command>,
+}
+
+/// What a close or a cancel does with the records that wait behind its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BacklogFate {
+    Handled,
+    /// They become dead letters without calls.
+    DeadLetters,
+}
+
+impl BacklogFate {
+    /// From the option of the command line and the API.
+    pub const fn of_option(dead_letter_backlog: bool) -> Self {
+        if dead_letter_backlog {
+            Self::DeadLetters
+        } else {
+            Self::Handled
+        }
+    }
+
+    /// The keys as the `releases` and the `backlog` of a preview.
+    pub const fn split(self, keys: Option<ReleasedKeys>) -> [Option<ReleasedKeys>; 2] {
+        match self {
+            Self::Handled => [keys, None],
+            Self::DeadLetters => [None, keys],
+        }
+    }
 }
 
 /// Why no requests were prepared. The CLI and the API word it with their flags and fields.
@@ -61,11 +89,11 @@ impl<'a> RequestPreview<'a> {
     }
 }
 
-/// The keys that requests would release under `guard = "strict"`.
+/// The keys that requests would release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ReleasedKeys {
     pub keys: usize,
-    /// Their held records, which are then handled.
+    /// Their held and deferred records.
     pub records: usize,
 }
 
@@ -204,9 +232,24 @@ pub fn tally(responses: &[RequestOutcome]) -> BTreeMap<&'static str, u64> {
 }
 
 impl PreparedRequest {
+    /// The same request for a record that a key waits for, if it has a `backlog`.
     #[must_use]
-    pub fn releasing(self, releases: Option<usize>) -> Self {
-        Self { releases, ..self }
+    pub fn releasing(self, backlog: Option<&Backlog>, fate: BacklogFate) -> Self {
+        let Some(backlog) = backlog.filter(|_| self.obstacle.is_none()) else {
+            return self;
+        };
+        Self {
+            releases: Some(backlog.records),
+            command: match fate {
+                BacklogFate::Handled => self.command,
+                BacklogFate::DeadLetters => self.command.with_backlog(backlog.key.clone()),
+            },
+            ..self
+        }
+    }
+
+    pub const fn backlog_fate(&self) -> BacklogFate {
+        BacklogFate::of_option(matches!(self.command, Command::DeadLetterBacklog { .. }))
     }
 
     /// Whether the request also marks the version of the case as applied.

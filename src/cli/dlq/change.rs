@@ -22,7 +22,7 @@ use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::DlqSource;
 use redrive_ops::error::DlqError;
 use redrive_ops::request::{
-    self, BatchSequence, PrepareError, PreparedRequest, ReleasedKeys, RequestOutcome,
+    self, BacklogFate, BatchSequence, PrepareError, PreparedRequest, ReleasedKeys, RequestOutcome,
     RequestPreview, tally,
 };
 use redrive_topology::duration;
@@ -69,6 +69,10 @@ pub(super) struct CloseArgs {
     /// With `guard = "contiguous"`: keep later versions blocked
     #[arg(long)]
     keep_blocked: bool,
+    /// With `order = "strict"`: also turn the records that wait behind the cases into dead letters,
+    /// without calls
+    #[arg(long)]
+    dead_letter_backlog: bool,
     #[command(flatten)]
     pub(super) change: ChangeArgs,
 }
@@ -118,7 +122,8 @@ pub(super) fn close(
         args.skip_version,
         args.keep_blocked,
     )
-    .map_err(|error| DlqError::Input(describe(error).to_owned()))?;
+    .map_err(|error| DlqError::Input(describe(error).to_owned()))?
+    .with_backlog(BacklogFate::of_option(args.dead_letter_backlog));
     run(&change, &args.change, context, out)
 }
 
@@ -274,12 +279,15 @@ fn print_dry_run(
 ) -> Result<ExitCode> {
     if context.is_json() {
         let line = |request: &PreparedRequest| {
+            let keys = ReleasedKeys::of(request.releases.into_iter());
+            let [releases, backlog] = request.backlog_fate().split(keys);
             json!({
                 "subject": request.subject,
                 "would_ask": action.what,
                 "obstacle": request.obstacle,
                 "skips_version": request.skips(),
-                "releases": ReleasedKeys::of(request.releases.into_iter()),
+                "releases": releases,
+                "backlog": backlog,
             })
         };
         batches
@@ -291,11 +299,17 @@ fn print_dry_run(
     let mut all = 0;
     let mut refused = 0;
     let mut held = Vec::new();
+    let mut fate = BacklogFate::Handled;
     for requests in batches {
         let preview = RequestPreview::of(&requests);
         all += requests.len();
         refused += preview.refused;
-        held.extend(requests.iter().filter_map(|request| request.releases));
+        for request in &requests {
+            if let Some(records) = request.releases {
+                held.push(records);
+                fate = request.backlog_fate();
+            }
+        }
         let room = MAX_LISTED - listed.len();
         listed.extend(preview.requests.into_iter().take(room).cloned());
     }
@@ -308,10 +322,13 @@ fn print_dry_run(
             .skips()
             .then(|| "and its version would count as applied".to_owned());
         let releases = request.releases.map(|held| {
-            format!(
-                "would release its key, with {}",
-                counted(held, "held record")
-            )
+            let records = counted(held, "held record");
+            match fate {
+                BacklogFate::Handled => format!("would release its key, with {records}"),
+                BacklogFate::DeadLetters => {
+                    format!("would release its key, and dead-letter {records}")
+                }
+            }
         });
         let effect = why.or(skips).or(releases);
         vec![request.subject.clone(), effect.unwrap_or_default()]
@@ -325,9 +342,13 @@ fn print_dry_run(
         all - refused
     )?;
     if let Some(ReleasedKeys { keys, records }) = ReleasedKeys::of(held.into_iter()) {
+        let then = match fate {
+            BacklogFate::Handled => "follow",
+            BacklogFate::DeadLetters => "be dead-lettered without calls",
+        };
         writeln!(
             out,
-            "{} would be released, and {} would follow",
+            "{} would be released, and {} would {then}",
             counted(keys, "key"),
             counted(records, "held record")
         )?;

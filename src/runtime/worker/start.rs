@@ -145,6 +145,7 @@ impl WorkerLoop {
             isolation: IsolationHandle::new(setup.writer),
             restorer,
             case_loader,
+            letter_check: super::LetterCheck::default(),
             held_reader,
             expiry_scanner,
             copier,

@@ -109,8 +109,7 @@ pub enum Reason {
     VersionGap,
     /// The version is older than the first one of its key, and no operator has skipped it.
     VersionBeforeFirst,
-    /// The record was held behind a record of the same key that was dead-lettered. Only releases up
-    /// to 0.5.0 write it.
+    /// The record waited behind another of its key, and an operator gave up that backlog.
     PredecessorDead,
     /// The value is not in the configured format.
     DecodeFailed,

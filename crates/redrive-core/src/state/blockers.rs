@@ -1,5 +1,5 @@
 //! The state entry for the records that block a key: pending retries and a dead-lettered
-//! predecessor.
+//! predecessor. It also marks a backlog that an operator has given up.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use rangemap::RangeInclusiveSet;
@@ -18,6 +18,9 @@ const FORMAT_V1: u8 = 1;
 const FORMAT_V2_OVERFLOW: u8 = 2;
 /// The format in which `unlisted` follows those.
 const FORMAT_V3_UNLISTED: u8 = 3;
+/// The format in which `given_up` follows that. Releases up to 0.5.0 refuse the task, instead of calling
+/// the handler with those records.
+const FORMAT_V4_GIVEN_UP: u8 = 4;
 
 /// Parked records count from 0. No source has this many offsets.
 const RETRY_POSITIONS: i64 = 1 << 60;
@@ -35,6 +38,27 @@ pub struct Blockers {
     pub aside: RangeInclusiveSet<i64>,
     /// How many more retries wait. Only a key that has had no order can have too many to list.
     pub unlisted: u32,
+    /// Present until the last of those records is a dead letter.
+    pub given_up: Option<GivenUp>,
+}
+
+/// The records of a key that an operator has given up. Each becomes a dead letter in its turn, without
+/// a call. Later arrivals are beyond both bounds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GivenUp {
+    /// The record that they waited for.
+    pub behind: Origin,
+    /// The position of the last one that is held.
+    pub last_held: Option<i64>,
+    /// The source offset of the last one that is deferred.
+    pub last_deferred: Option<Offset>,
+}
+
+impl GivenUp {
+    /// `None` if it covers no record.
+    pub fn unless_finished(self) -> Option<Self> {
+        (self.last_held.is_some() || self.last_deferred.is_some()).then_some(self)
+    }
 }
 
 /// A record that waits in a tier.
@@ -73,7 +97,7 @@ pub fn retry_position(offset: Offset) -> i64 {
 impl Blockers {
     /// Returns whether nothing blocks the key.
     pub fn is_empty(&self) -> bool {
-        !self.in_tiers() && self.dead.is_none()
+        !self.in_tiers() && self.dead.is_none() && self.given_up.is_none()
     }
 
     /// Whether any record of the key is in a tier.
@@ -100,7 +124,9 @@ impl Blockers {
     /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut to = BytesMut::new();
-        let format = if self.unlisted > 0 {
+        let format = if self.given_up.is_some() {
+            FORMAT_V4_GIVEN_UP
+        } else if self.unlisted > 0 {
             FORMAT_V3_UNLISTED
         } else if self.aside.is_empty() {
             FORMAT_V1
@@ -134,12 +160,17 @@ impl Blockers {
         if format >= FORMAT_V3_UNLISTED {
             to.put_u32(self.unlisted);
         }
+        if let Some(given_up) = &self.given_up {
+            put_origin(&mut to, &given_up.behind);
+            put_optional(&mut to, given_up.last_held);
+            put_optional(&mut to, given_up.last_deferred.map(|offset| offset.0));
+        }
         to.freeze()
     }
 
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let mut rest = PartReader(value);
-        let [format @ FORMAT_V1..=FORMAT_V3_UNLISTED] = rest.array()? else {
+        let [format @ FORMAT_V1..=FORMAT_V4_GIVEN_UP] = rest.array()? else {
             return None;
         };
         let count = u32::from_be_bytes(rest.array()?);
@@ -172,11 +203,21 @@ impl Blockers {
         } else {
             0
         };
+        let given_up = if format >= FORMAT_V4_GIVEN_UP {
+            Some(GivenUp {
+                behind: read_origin(&mut rest)?,
+                last_held: rest.optional(PartReader::i64)?,
+                last_deferred: rest.optional(PartReader::i64)?.map(Offset),
+            })
+        } else {
+            None
+        };
         rest.0.is_empty().then_some(Self {
             waiting,
             dead,
             aside,
             unlisted,
+            given_up,
         })
     }
 }
@@ -188,9 +229,14 @@ impl Pack for Blockers {
             dead,
             aside,
             unlisted,
+            given_up,
         } = self;
         let runs = Vec::from_iter(aside.iter().map(|run| (*run.start(), *run.end())));
-        to.put(waiting).put(dead).put(&runs).put(unlisted);
+        to.put(waiting)
+            .put(dead)
+            .put(&runs)
+            .put(unlisted)
+            .put(given_up);
     }
 }
 
@@ -204,6 +250,25 @@ impl Unpack for Blockers {
             dead,
             aside,
             unlisted: from.take()?,
+            given_up: from.take()?,
+        })
+    }
+}
+
+impl Pack for GivenUp {
+    fn pack(&self, to: &mut Writer<'_>) {
+        to.put(&self.behind)
+            .put(&self.last_held)
+            .put(&self.last_deferred);
+    }
+}
+
+impl Unpack for GivenUp {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            behind: from.take()?,
+            last_held: from.take()?,
+            last_deferred: from.take()?,
         })
     }
 }

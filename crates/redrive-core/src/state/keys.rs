@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    Applied, BadStateEntry, Blockers, EARLIER_BASES_KEY, EarlierBases, GuardKey, Held, LatestState,
-    OffsetBase, OffsetState, StateEntry, Stop, StoredAttempts, TaskClock, is_held_key, read_value,
+    Applied, BadStateEntry, Blockers, EARLIER_BASES_KEY, EarlierBases, FailedRetries, GuardKey,
+    Held, LatestState, OffsetBase, OffsetState, StateEntry, Stop, StoredAttempts, TaskClock,
+    is_held_key, read_value,
 };
 use crate::config::policy::{OrderMode, OrderPolicy};
 use crate::record::Header;
@@ -27,6 +28,7 @@ pub struct Keys {
     pub held: CompactMap<(Vec<u8>, i64), HeldEntry>,
     /// The blockers of each key.
     pub blockers: CompactMap<Vec<u8>, Blockers>,
+    pub failing: FailedRetries,
     /// The keys that dead letters have stopped.
     pub stops: CompactMap<Vec<u8>, Stop>,
     /// The tail of each key that has one, in any epoch.
@@ -96,6 +98,7 @@ impl Keys {
             stops: CompactMap::default(),
             tails: BTreeMap::new(),
             placed: None,
+            failing: FailedRetries::default(),
             clock: Duration::ZERO,
             has_unread_tier: false,
             latest: match &order.mode {
@@ -152,7 +155,10 @@ impl Keys {
                 position,
                 held: None,
             } => drop(self.held.remove(&(key.to_vec(), position))),
-            StateEntry::Blockers { key, blockers } => self.blockers.set(key, blockers.as_ref()),
+            StateEntry::Blockers { key, blockers } => {
+                self.failing.take(self.versions.hash(key), &headers());
+                self.blockers.set(key, blockers.as_ref());
+            }
             StateEntry::Stop { key, stop } => self.stops.set(key, stop.as_ref()),
             StateEntry::Tail { key, tail } => put_or_remove(&mut self.tails, key.to_vec(), tail),
             StateEntry::Clock(clock) => {

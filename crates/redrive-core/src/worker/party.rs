@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::config::tenant::Tenant;
 use crate::record::position::TopicName;
 use crate::state::guard::KeyHash;
+use crate::time::Timestamp;
 use crate::worker::calls::FailureKind;
 
 /// A call counts as hung after a third of the default timeout, so that it is reported for
@@ -35,6 +36,8 @@ pub struct ExampleFailure {
     pub server: Option<Box<str>>,
     /// The number of the record's attempt, from 1.
     pub attempt: u32,
+    /// When the record first failed.
+    pub since: Option<Timestamp>,
 }
 
 /// How the calls of one party ended during one period.

@@ -236,7 +236,8 @@ impl Committer {
                 && let Some(index) = task.control.cases()
             {
                 let staged = open.cases.entry(partition).or_default();
-                case = case_writer::write(staged, index, settled, cx, &mut case_writes);
+                case =
+                    case_writer::write(staged, index, &task.order, settled, cx, &mut case_writes);
                 case_writes.extend(stop_write::write(&task.order, staged, settled, case, cx));
             }
             write::write_fate(

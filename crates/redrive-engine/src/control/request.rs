@@ -4,18 +4,20 @@
 //! together with its changes. An unreadable request is refused like any other, so nothing blocks
 //! the control lane.
 
+use bytes::Bytes;
 use redrive_core::operator::control::{Answer, Applied, Command, Head, Refusal, Reply, Trace};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Origin};
 use redrive_core::record::replay::ReplayKind;
-use redrive_core::state::Pause;
 use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
+use redrive_core::state::guard::Version;
+use redrive_core::state::{GivenUp, Pause};
 
 use super::{deferred_source, loss, lost_offsets, pause, withdrawal};
 use crate::context::Context;
 use crate::dispatch::Dispatcher;
 use crate::lane::{self, LaneState};
-use crate::ordering::{self, Skip, gap};
+use crate::ordering::{self, Skip, backlog, gap};
 use crate::output::Output;
 use crate::state::control::Closing;
 use crate::state::control::cases::{SeenCase, StagedCases};
@@ -23,7 +25,13 @@ use crate::task::Task;
 
 pub(crate) struct ControlResponse {
     pub(crate) reply: Box<Reply>,
-    pub(crate) skip: Option<Skip>,
+    pub(crate) key_change: Option<KeyChange>,
+}
+
+/// What a request changes about one key. It is committed in order with the records of that key.
+pub(crate) enum KeyChange {
+    Skip(Skip),
+    GiveUp { key: Bytes, backlog: GivenUp },
 }
 
 /// Decides the request in `record`. Returns `None` while it waits for a lookup or a commit.
@@ -43,17 +51,21 @@ pub(crate) fn handle(
         return None;
     }
     let mut trace = Trace::Audit;
-    let mut skip = None;
+    let mut key_change = None;
     let closes_task = command == Ok(Command::CloseTask);
     let result = command.and_then(|command| {
         head.command = Some(command.describe(cx.policy));
         let applied = apply(task, origin.offset, &head, &command, dispatcher, cx);
-        let (applied, change, skipped) = applied.map_err(|why| Refusal::Declined { why })?;
+        let (applied, change, of_key) = applied.map_err(|why| Refusal::Declined { why })?;
         trace = change;
-        skip = skipped;
+        key_change = of_key;
         Ok(applied)
     });
     let answer = Answer::new(result, cx.now.wall, cx.writer);
+    let given_up = match &key_change {
+        Some(KeyChange::GiveUp { backlog, .. }) => Some(backlog.clone()),
+        Some(KeyChange::Skip(_)) | None => None,
+    };
     Some(ControlResponse {
         reply: Box::new(Reply {
             head,
@@ -61,8 +73,9 @@ pub(crate) fn handle(
             answer,
             trace,
             closes_task,
+            given_up,
         }),
-        skip,
+        key_change,
     })
 }
 
@@ -89,6 +102,7 @@ fn must_wait(
         Command::Expedite { lane, offset } | Command::Cancel { lane, offset } => {
             withdrawal::awaits_lookup(task, lane, *offset, cx)
         }
+        Command::DeadLetterBacklog { head, .. } => must_wait(task, head, staged, cx),
         Command::CloseTask => {
             task.control.closing = Some(Closing::Requested);
             gap::update_clock(task, cx);
@@ -114,9 +128,8 @@ fn apply(
     command: &Command,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
-) -> Result<(Applied, Trace, Option<Skip>), String> {
+) -> Result<(Applied, Trace, Option<KeyChange>), String> {
     let partition = task.partition;
-    let mut skip = None;
     let (message, trace) = match command {
         Command::Case {
             id,
@@ -193,17 +206,54 @@ fn apply(
             (message, Trace::Audit)
         }
         Command::SkipVersions { key, to } => {
-            let message = ordering::check_skip(task, key, *to, cx.policy)?;
-            skip = Some(Skip {
-                key: key.clone(),
-                // The request counts as a record of that key wherever the order key is read from.
-                record_key: Some(key.clone()),
-                to: *to,
-            });
-            (message, Trace::Audit)
+            return skip_versions(task, key, *to, cx);
+        }
+        Command::DeadLetterBacklog { key, head: first } => {
+            backlog::check(task, key, cx.policy)?;
+            let (applied, trace, _) = apply(task, request, head, first, dispatcher, cx)?;
+            return Ok(give_up(task, key, applied, trace));
         }
     };
-    Ok((Applied::Done(message), trace, skip))
+    Ok((Applied::Done(message), trace, None))
+}
+
+fn skip_versions(
+    task: &Task,
+    key: &Bytes,
+    to: Version,
+    cx: &Context<'_>,
+) -> Result<(Applied, Trace, Option<KeyChange>), String> {
+    let message = ordering::check_skip(task, key, to, cx.policy)?;
+    let skip = KeyChange::Skip(Skip {
+        key: key.clone(),
+        // The request counts as a record of that key wherever the order key is read from.
+        record_key: Some(key.clone()),
+        to,
+    });
+    Ok((Applied::Done(message), Trace::Audit, Some(skip)))
+}
+
+/// Adds the backlog of an order key to the effect of a close or a cancel.
+fn give_up(
+    task: &Task,
+    key: &Bytes,
+    applied: Applied,
+    trace: Trace,
+) -> (Applied, Trace, Option<KeyChange>) {
+    let behind = match &trace {
+        Trace::Case(step) => Some(step.id.origin.clone()),
+        Trace::Withdrawn(withdrawal) => Some(withdrawal.origin.clone()),
+        Trace::Audit | Trace::Pause(_) | Trace::Acknowledged(_) => None,
+    };
+    let backlog = behind.and_then(|behind| backlog::mark(task, key, behind));
+    let (Applied::Done(message), Some(backlog)) = (&applied, backlog) else {
+        return (applied, trace, None);
+    };
+    let message =
+        format!("{message}; the records behind it become dead letters `predecessor-dead`");
+    let key = key.clone();
+    let change = KeyChange::GiveUp { key, backlog };
+    (Applied::Done(message), trace, Some(change))
 }
 
 /// Cancels the waiting record at `offset` of `lane`, for the request at offset `request`.
@@ -214,7 +264,7 @@ fn cancel(
     lane: &str,
     offset: Offset,
     cx: &mut Context<'_>,
-) -> Result<(Applied, Trace, Option<Skip>), String> {
+) -> Result<(Applied, Trace, Option<KeyChange>), String> {
     let by = head.by.as_deref().unwrap_or_default();
     let ticket = head
         .ticket
@@ -240,7 +290,11 @@ fn cancel(
     } else {
         format!("`{origin}` is not handled, and ends as a dead letter `cancelled`")
     };
-    Ok((Applied::Done(message), Trace::Withdrawn(withdrawal), skip))
+    Ok((
+        Applied::Done(message),
+        Trace::Withdrawn(withdrawal),
+        skip.map(KeyChange::Skip),
+    ))
 }
 
 fn pause_of(head: &Head) -> Pause {

@@ -2,11 +2,16 @@
 
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::Failure;
+use redrive_core::state::FailedRetries;
 use redrive_core::worker::calls::FailureKind;
 use redrive_core::worker::party::{ExampleFailure, Party, PartyCounts};
 
 use super::destination::Destinations;
 use crate::delivery::ActiveDelivery;
+use crate::state::ordering::KeyOrder;
+
+/// For each task. A worker follows only some keys, and may get many tasks at once.
+const RESTORED_KEYS: usize = 8;
 
 /// Leaves out a party that is the whole pipeline, such as its only server.
 pub(super) fn parties_of(
@@ -26,6 +31,16 @@ pub(super) fn parties_of(
     [server, topic, tenant].into_iter().flatten()
 }
 
+/// Counts the failures that earlier owners have stored for the keys that hold records.
+pub(super) fn count_restored(counts: &mut PartyCounts, failing: FailedRetries, keys: &KeyOrder) {
+    let blocking = failing
+        .worst_first()
+        .filter(|(key, _)| keys.held_behind(*key) > 0);
+    for (key, failure) in blocking.take(RESTORED_KEYS) {
+        counts.add_key_failure(key, failure);
+    }
+}
+
 /// Counts the last failure of a record for its parties and its key.
 pub(super) fn count_failure(
     counts: &mut PartyCounts,
@@ -43,6 +58,7 @@ pub(super) fn count_failure(
         server: call.and_then(|call| call.server.clone()),
         detail: String::from(&*last.detail),
         attempt: life.attempt.saturating_add(1),
+        since: life.first_failure.as_ref().map(|first| first.at),
     };
     for party in parties_of(delivery, destinations, policy) {
         counts.add_failure(party, &failure);

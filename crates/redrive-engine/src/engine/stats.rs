@@ -94,6 +94,16 @@ impl Engine {
         calls
     }
 
+    /// Notes that the dead letter topic has nothing older than these times. It changes only the counts of
+    /// the tasks' cases.
+    pub fn set_first_letters(&mut self, times: &[(Partition, Timestamp)]) {
+        for (partition, time) in times {
+            if let Some(task) = self.assignment.tasks.get_mut(*partition) {
+                task.control.set_first_letter(*time);
+            }
+        }
+    }
+
     /// The number of records that are held behind a key.
     pub fn held_behind(&self, key: KeyHash) -> usize {
         let tasks = self.assignment.tasks.iter();

@@ -42,6 +42,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 mod absent;
 mod attempts;
+mod backlog;
 mod batch;
 mod bisection;
 mod breaker;

@@ -22,7 +22,7 @@ use redrive_core::worker::event::Dropped;
 
 use super::{consumer, replay};
 use crate::context::Context;
-use crate::control::request::{self, ControlResponse};
+use crate::control::request::{self, ControlResponse, KeyChange};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::{self, Dispatcher};
 use crate::failure;
@@ -54,7 +54,8 @@ pub(super) enum Admission {
         envelope: Arc<Envelope>,
         fate: Disposition,
     },
-    /// A request that skips versions. Committing its response changes the applied version of a key.
+    /// A request that skips versions of a key or gives up its backlog. Committing its response changes
+    /// the state of that key.
     SkipVersions {
         envelope: Arc<Envelope>,
         reply: Box<Reply>,
@@ -378,24 +379,28 @@ fn decode_request(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) -> Admission {
-    let Some(ControlResponse { reply, skip }) =
+    let Some(ControlResponse { reply, key_change }) =
         request::handle(task, &record, here.clone(), staged, dispatcher, cx)
     else {
         return Admission::poll_again(record);
     };
     let mut envelope = empty_envelope(record, here);
-    let Some(skip) = skip else {
-        return Admission::Settle {
-            envelope: envelope.into(),
-            fate: Disposition::Answered(reply),
-        };
+    let (key, record_key, version) = match key_change {
+        Some(KeyChange::Skip(skip)) => (skip.key, skip.record_key, Some(skip.to)),
+        Some(KeyChange::GiveUp { key, .. }) => (key.clone(), Some(key), None),
+        None => {
+            return Admission::Settle {
+                envelope: envelope.into(),
+                fate: Disposition::Answered(reply),
+            };
+        }
     };
     if cx.policy.sources.is_some() {
-        input::set_key(&mut envelope, Some(skip.key.clone()));
+        input::set_key(&mut envelope, Some(key.clone()));
     }
-    envelope.order_key = Some(skip.key);
-    envelope.key = skip.record_key;
-    envelope.version = Some(skip.to);
+    envelope.order_key = Some(key);
+    envelope.key = record_key;
+    envelope.version = version;
     Admission::SkipVersions {
         envelope: envelope.into(),
         reply,

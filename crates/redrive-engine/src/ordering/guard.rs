@@ -19,7 +19,7 @@ use redrive_core::redact::{masks_versions, shown_version};
 use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::worker::event::{Dropped, Part};
 
-use super::{earlier_retries, strict, tail, write_ahead};
+use super::{backlog, earlier_retries, strict, tail, write_ahead};
 use crate::context::Context;
 use crate::deferral::Deferral;
 use crate::delivery::{
@@ -103,6 +103,10 @@ pub(super) fn evaluate(
         known.retry = Some(BlockedBy::Another);
     }
     let stopped = match admission::admit(cx.policy, &mut pending.envelope, candidate, &known) {
+        Decision::Admit | Decision::Force if backlog::includes(store, key, &pending) => {
+            let given_up = backlog::take_fate(store, key, &mut pending);
+            given_up.map(|(fate, detail)| Stopped::Settle(fate, detail))
+        }
         Decision::Admit => {
             pending.in_sequence = is_contiguous;
             pending.effect_status =
@@ -310,7 +314,7 @@ pub(crate) fn skip_for_cancel(
 }
 
 /// Whether a request that follows this record would wait for it, and all later requests with it.
-fn would_block_requests(task: &Task, at: LaneOffset) -> bool {
+pub(super) fn would_block_requests(task: &Task, at: LaneOffset) -> bool {
     task.backoff(Part::Records).is_some() || !task.is_committable(at)
 }
 

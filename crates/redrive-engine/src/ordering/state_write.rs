@@ -6,13 +6,14 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use redrive_core::config::policy::{OrderKey, OrderMode, OrderPolicy};
+use redrive_core::record::Header;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::guard::{KeyHash, fingerprint};
 use redrive_core::state::{
     Applied, EARLIER_BASES_KEY, FORGOTTEN_KEY, GuardKey, OFFSET_BASE_KEY, TaskClock, applied_key,
-    blockers_key, clock_key, held_key, held_under, late_value,
+    blockers_key, clock_key, failing_header, held_key, held_under, late_value,
 };
 use redrive_core::time::{Now, Timestamp};
 use redrive_core::worker::event::{Part, Write};
@@ -20,7 +21,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::tail;
 use crate::context::Context;
-use crate::delivery::{Arrival, Effect, Settled};
+use crate::delivery::{Arrival, Disposition, Effect, Settled};
 use crate::lane::{self, LaneState};
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
@@ -219,18 +220,28 @@ pub(crate) fn write_blockers(
         }
     }
     for ((partition, key), (name, records)) in keys {
-        if let Some(blockers) =
-            held(partition).and_then(|held| held.blockers_after(key, records.into_iter()))
-        {
+        let Some(held) = held(partition) else {
+            continue;
+        };
+        let failing = failing_header_after(&records);
+        let changed = held.blockers_after(key, records.into_iter());
+        let unchanged = || failing.as_ref().and_then(|_| held.committed_blockers(key));
+        if let Some(blockers) = changed.or_else(unchanged) {
             let value = (!blockers.is_empty()).then(|| blockers.to_bytes());
-            writes.push(write::state_entry(
-                partition,
-                blockers_key(name),
-                value,
-                cx.now.wall,
-            ));
+            let headers = Vec::from_iter(failing.filter(|_| blockers.has_retries()));
+            writes.push(Write {
+                headers: headers.into(),
+                ..write::state_entry(partition, blockers_key(name), value, cx.now.wall)
+            });
         }
     }
+}
+
+/// The header for the last retry among the records of a key.
+fn failing_header_after(records: &[&Settled]) -> Option<Header> {
+    let mut records = records.iter();
+    let retry = records.rfind(|settled| matches!(settled.fate, Disposition::Retry { .. }))?;
+    failing_header(&retry.envelope.life)
 }
 
 /// The gap clock, the offset base, the attempted versions, the tails and the tombstones of expired keys.

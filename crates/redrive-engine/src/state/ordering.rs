@@ -6,6 +6,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use redrive_core::config::policy::{OrderPolicy, Policy};
+use redrive_core::operator::case::CaseId;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::Offset;
@@ -249,6 +250,11 @@ impl KeyOrder {
     pub(crate) fn held_bytes(&self) -> usize {
         let store = self.store.as_deref();
         store.map_or(0, |store| store.held.cache.bytes())
+    }
+
+    pub(crate) fn is_stopped_by(&self, case: &CaseId) -> bool {
+        let store = self.store.as_deref();
+        store.is_some_and(|store| store.stops.key_of(case).is_some())
     }
 
     pub(crate) fn held_behind(&self, key: KeyHash) -> usize {

@@ -74,7 +74,7 @@ impl RangeReader {
 
     /// Reads from a state topic which records of the source are deferred. The offset metadata counts
     /// them too, unless another client has overwritten it.
-    pub(crate) fn deferred(
+    pub fn deferred(
         &self,
         state: &TopicName,
         partitions: &[Partition],

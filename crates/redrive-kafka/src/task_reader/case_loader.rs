@@ -1,5 +1,6 @@
 //! Loads the cases of newly assigned tasks, the records that operators expedite or cancel, the source
 //! ranges that decide on their replays, and the retries that a new order must know.
+//! It also finds out which dead letters are deleted.
 //!
 //! A dedicated thread does this, so that it delays neither restores nor records. The thread and
 //! its clients exist only while there is work.
@@ -17,13 +18,14 @@ use crate::client::convert;
 use crate::client::error::{ClientError, OpsError};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::reader::range_reader::RangeReader;
+use crate::reader::range_reader::{RangeReader, Stop};
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use redrive_core::operator::case::{CaseFloor, CaseIndex, Step};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::source_scan::SourceScan;
+use redrive_core::time::Timestamp;
 use redrive_core::worker::read::{CaseLoad, FoundRecord, LoadedCases, RetryScan};
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -54,6 +56,11 @@ pub enum LoadRequest {
     SourceScan(Box<SourceScan>),
     /// Answered by [`BackgroundResult::RetryScan`].
     RetryScan(Box<RetryScan>),
+    /// Answered by [`BackgroundResult::FirstLetters`], unless the read fails.
+    FirstLetters {
+        tasks: Vec<Partition>,
+        now: Timestamp,
+    },
 }
 
 struct CaseLoaderLoop {
@@ -66,6 +73,7 @@ struct CaseLoaderLoop {
     records: Vec<DeliveryId>,
     scans: VecDeque<SourceScan>,
     retry_scans: Vec<RetryScan>,
+    letters: Option<(Vec<Partition>, Timestamp)>,
 }
 
 impl CaseLoader {
@@ -90,6 +98,7 @@ impl CaseLoader {
                 records: Vec::new(),
                 scans: VecDeque::new(),
                 retry_scans: Vec::new(),
+                letters: None,
             };
             work.run(inbox, &answer);
         }))
@@ -125,6 +134,7 @@ impl CaseLoaderLoop {
                     LoadRequest::Record(at) => self.records.push(at),
                     LoadRequest::SourceScan(scan) => self.scans.push_back(*scan),
                     LoadRequest::RetryScan(scan) => self.retry_scans.push(*scan),
+                    LoadRequest::FirstLetters { tasks, now } => self.letters = Some((tasks, now)),
                 }
             }
             self.cases
@@ -140,6 +150,10 @@ impl CaseLoaderLoop {
                 && self.scans.is_empty()
                 && self.retry_scans.is_empty()
             {
+                // It comes last and is not repeated, because no record waits for it.
+                if let Err(error) = self.find_first_letters(answer) {
+                    tracing::debug!(%error, "cannot read the first dead letters");
+                }
                 return;
             }
             let Err(error) = self.attempt(answer) else {
@@ -181,13 +195,41 @@ impl CaseLoaderLoop {
         answer(BackgroundResult::Waits { partition, detail });
     }
 
+    fn open(&mut self) -> Result<(), OpsError> {
+        if self.logs.is_none() {
+            let logs = RangeReader::open(&self.kafka, &self.pipeline, Isolation::Committed)?;
+            self.logs = Some(logs.until(self.ending.clone(), LEAST_TIMEOUT));
+        }
+        Ok(())
+    }
+
+    fn find_first_letters(&mut self, answer: &impl Fn(BackgroundResult)) -> Result<(), OpsError> {
+        let Some((tasks, now)) = self.letters.take() else {
+            return Ok(());
+        };
+        self.open()?;
+        let Some(logs) = &self.logs else {
+            return Ok(());
+        };
+        let topic = &self.pipeline.dead_letter.name;
+        let mut times = BTreeMap::from_iter(tasks.iter().map(|task| (*task, now)));
+        if logs.partitions(topic)?.is_some() {
+            let ranges = logs.committed_ranges(topic, &tasks)?;
+            // An open transaction may hide the first dead letter.
+            times.retain(|task, _| !logs.is_hidden(topic, *task));
+            logs.read_until(&ranges, |task, letter| {
+                times.insert(task, letter.timestamp);
+                ControlFlow::Break(Stop::Partition)
+            })?;
+        }
+        answer(BackgroundResult::FirstLetters(Vec::from_iter(times)));
+        Ok(())
+    }
+
     fn attempt(&mut self, answer: &impl Fn(BackgroundResult)) -> Result<(), OpsError> {
-        let logs = match &mut self.logs {
-            Some(logs) => logs,
-            none => none.insert(
-                RangeReader::open(&self.kafka, &self.pipeline, Isolation::Committed)?
-                    .until(self.ending.clone(), LEAST_TIMEOUT),
-            ),
+        self.open()?;
+        let Some(logs) = &self.logs else {
+            return Ok(());
         };
         while let Some(lane) = self.records.last().map(|at| at.lane) {
             let of_lane = self.records.iter().filter(|at| at.lane == lane);

@@ -9,12 +9,12 @@ use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
-use crate::dlq::key_heads::KeyHeads;
+use crate::dlq::key_heads::{Head, KeyHeads};
 use crate::dlq::replay::plan::Replayer;
 use crate::dlq::select::{CaseReader, NamedCases, stopping};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
-use crate::request::{PrepareError, PreparedRequest};
+use crate::request::{BacklogFate, PrepareError, PreparedRequest};
 use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::operator::case::{Case, CaseId, Change, State};
 use redrive_core::operator::control::Command;
@@ -37,6 +37,7 @@ pub enum InvalidChange {
 pub struct CaseChange {
     change: Change,
     later_versions: LaterVersions,
+    backlog: BacklogFate,
 }
 
 /// The cases to change.
@@ -92,7 +93,18 @@ impl CaseChange {
         Ok(Self {
             change: Change::Close(state, note),
             later_versions,
+            backlog: BacklogFate::Handled,
         })
+    }
+
+    /// Sets what a close does with the records behind a case that has stopped its key.
+    #[must_use]
+    pub fn with_backlog(self, backlog: BacklogFate) -> Self {
+        Self { backlog, ..self }
+    }
+
+    pub const fn backlog(&self) -> BacklogFate {
+        self.backlog
     }
 
     /// The name in audit records and output.
@@ -104,6 +116,7 @@ impl CaseChange {
         Self {
             change,
             later_versions: LaterVersions::Unspecified,
+            backlog: BacklogFate::Handled,
         }
     }
 }
@@ -123,8 +136,8 @@ enum LaterVersions {
 /// Covers each case, its claim version and whether it has an obstacle, in any order of `requests`.
 pub(crate) fn digest(requests: &[PreparedRequest]) -> Digest {
     let version = |prepared: &PreparedRequest| {
-        if let Command::Case { seen, .. } = prepared.command {
-            Some(seen)
+        if let Command::Case { seen, .. } = prepared.command.without_backlog() {
+            Some(*seen)
         } else {
             None
         }
@@ -157,25 +170,18 @@ pub fn prepare_changes(
     let CaseChange {
         change,
         later_versions,
+        backlog,
     } = change;
     let terms = selection.terms;
     let now = client.now();
     let policy = &client.pipeline.policy;
     let mut filter = terms.read(default_states(change), now)?;
     filter.found_overtaken = Replayer::new(client).overtaken_cases(terms, &actor.by)?;
-    let heads = match change {
-        Change::Close(..) => KeyHeads::read(client)?,
-        Change::Claim(_) | Change::Release | Change::Reopen => KeyHeads::default(),
-    };
     let prepared = |task, id: &CaseId, case: &Case| {
         let obstacle = change.of(case, &actor.by, policy.deadline, now).err();
         PreparedRequest {
             subject: id.to_string(),
-            releases: if obstacle.is_none() {
-                heads.held_behind_case(task, id)
-            } else {
-                None
-            },
+            releases: None,
             obstacle,
             task,
             command: Command::Case {
@@ -238,7 +244,41 @@ pub fn prepare_changes(
         }
     }
     named.check()?;
+    if matches!(change, Change::Close(..)) {
+        requests = add_backlogs(client, requests, *backlog)?;
+    }
     Ok(apply_choice(*later_versions, requests, &versions, first)?)
+}
+
+/// Completes the closes of the cases that have stopped keys. The stops are read after the cases, so
+/// that none is missed.
+fn add_backlogs(
+    client: &PipelineClient,
+    requests: Vec<PreparedRequest>,
+    fate: BacklogFate,
+) -> Result<Vec<PreparedRequest>, DlqError> {
+    if !client.pipeline.policy.order.is_strict() {
+        return match fate {
+            BacklogFate::Handled => Ok(requests),
+            BacklogFate::DeadLetters => Err(DlqError::Input(
+                "a dead letter has a backlog only with `order = \"strict\"`\n\
+                 hint: for the records behind a retry, use `redrive pending cancel --dead-letter-backlog`"
+                    .to_owned(),
+            )),
+        };
+    }
+    let head = |request: &PreparedRequest| {
+        let Command::Case { id, .. } = &request.command else {
+            return None;
+        };
+        Some(Head::Case(request.task, id.clone()))
+    };
+    let heads = KeyHeads::behind(client, &requests.iter().filter_map(head).collect())?;
+    let complete = |request: PreparedRequest| {
+        let backlog = head(&request).and_then(|head| heads.backlog(&head));
+        request.releasing(backlog, fate)
+    };
+    Ok(requests.into_iter().map(complete).collect())
 }
 
 /// The states that a change selects if the filter names none.

@@ -1,44 +1,98 @@
-//! Finds the first unfinished record of each key under `guard = "strict"`, and counts the records
-//! that are held behind it.
+//! Finds the first unfinished record of each key, and counts the records that wait behind it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::error::DlqError;
-use crate::keys::collect::{KeySelection, StateCollector};
+use crate::keys::collect::{self, KeySelection, StateCollector};
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Origin, Partition};
+use redrive_core::state::StateEntry;
+use redrive_core::state::deferred::KeyDigest;
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::state_log::StateRecord;
 
 #[derive(Debug, Default)]
 pub(crate) struct KeyHeads {
-    /// When the key of each case stopped, and its held records.
-    stops: BTreeMap<(Partition, CaseId), (Timestamp, usize)>,
-    /// The held records behind each record that waits in a tier.
-    retries: BTreeMap<(Partition, Origin), usize>,
+    /// When the key of each case stopped, and its backlog.
+    stops: BTreeMap<(Partition, CaseId), (Timestamp, Backlog)>,
+    /// The backlog behind each record that waits in a tier.
+    retries: BTreeMap<(Partition, Origin), Backlog>,
+}
+
+/// The records that wait behind the head of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// The order key.
+    pub(crate) key: Bytes,
+    pub(crate) records: usize,
+}
+
+/// A record that its key may wait for, with its task.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Head {
+    Case(Partition, CaseId),
+    /// By its position.
+    Retry(Partition, Origin),
+}
+
+impl Head {
+    /// A pending record can be a retry, and also the replay of a stop.
+    pub(crate) fn of_pending(pending: &DeadLetter) -> Vec<Self> {
+        let retry = Self::Retry(pending.task, pending.position());
+        let case = pending.text(&name::CASE);
+        let replay = case.map(|_| Self::Case(pending.task, pending.id.clone()));
+        std::iter::once(retry).chain(replay).collect()
+    }
 }
 
 impl KeyHeads {
-    /// Reads the state topic if the guard is `strict`.
+    /// Reads all keys if the order is `strict`. A backlog counts only held records.
     pub(crate) fn read(client: &PipelineClient) -> Result<Self, DlqError> {
         let mut state = StateCollector::new(KeySelection::Held);
         if client.pipeline.policy.order.is_strict() {
-            let ranges = client.logs.ranges(&client.pipeline.state.name)?;
-            client.logs.read_all(&ranges, |partition, record| {
-                state.take(&StateRecord {
-                    partition,
-                    offset: record.offset,
-                    at: record.timestamp,
-                    key: record.key.as_deref(),
-                    value: record.value.as_deref(),
-                    headers: &|| record.headers.clone(),
-                });
-            })?;
+            read_state(client, |logged| state.take(logged))?;
         }
         Ok(Self::of(state))
+    }
+
+    /// Reads the keys that wait for these heads. A backlog also counts the deferred records of its key.
+    ///
+    /// The state topic is read twice, so that the memory does not grow with the other blocked keys.
+    pub(crate) fn behind(
+        client: &PipelineClient,
+        wanted: &BTreeSet<Head>,
+    ) -> Result<Self, DlqError> {
+        let mut keys = BTreeSet::new();
+        if !wanted.is_empty() {
+            read_state(client, |logged| {
+                keys.extend(key_behind(logged, wanted).map(<[u8]>::to_vec));
+            })?;
+        }
+        if keys.is_empty() {
+            return Ok(Self::default());
+        }
+        let mut state = StateCollector::new(KeySelection::Held);
+        read_state(client, |logged| {
+            let entry = StateEntry::read(logged.key, logged.value);
+            if collect::key_of(&entry).is_some_and(|key| keys.contains(key)) {
+                state.take(logged);
+            }
+        })?;
+        let tasks = BTreeSet::from_iter(state.keys.keys().map(|(_, task)| *task));
+        let topic = &client.pipeline.state.name;
+        let deferred = client.logs.deferred(topic, &Vec::from_iter(tasks))?;
+        let deferred = deferred.iter().flat_map(|(task, records)| {
+            let records = records.iter();
+            records.filter_map(move |record| Some((*task, record.key?)))
+        });
+        let mut heads = Self::of(state);
+        heads.add_deferred(deferred);
+        Ok(heads)
     }
 
     /// The cases that have stopped keys, each with its task and the time of the stop.
@@ -49,31 +103,85 @@ impl KeyHeads {
 
     /// `None` unless the case has stopped a key.
     pub(crate) fn held_behind_case(&self, task: Partition, case: &CaseId) -> Option<usize> {
-        Some(self.stops.get(&(task, case.clone()))?.1)
+        Some(self.backlog(&Head::Case(task, case.clone()))?.records)
     }
 
-    /// `None` unless the key waits for this pending record: a retry, or the replay of its stop.
-    pub(crate) fn held_behind_pending(&self, pending: &DeadLetter) -> Option<usize> {
-        let retry = self.retries.get(&(pending.task, pending.position()));
-        retry.copied().or_else(|| {
-            pending.text(&name::CASE)?;
-            self.held_behind_case(pending.task, &pending.id)
-        })
+    /// `None` unless a key waits for this record.
+    pub(crate) fn backlog(&self, head: &Head) -> Option<&Backlog> {
+        match head {
+            Head::Case(task, case) => Some(&self.stops.get(&(*task, case.clone()))?.1),
+            Head::Retry(task, position) => self.retries.get(&(*task, position.clone())),
+        }
     }
 
     fn of(state: StateCollector) -> Self {
         let mut heads = Self::default();
-        for ((_, task), key) in state.keys {
-            let held = key.held.len();
-            if let Some(stop) = key.stop {
-                heads.stops.insert((task, stop.case), (stop.since, held));
-            }
+        for ((name, task), key) in state.keys {
+            let backlog = Backlog {
+                key: name.into(),
+                records: key.held.len(),
+            };
             for retry in key.blockers.waiting {
-                heads.retries.insert((task, retry.origin), held);
+                heads.retries.insert((task, retry.origin), backlog.clone());
+            }
+            if let Some(stop) = key.stop {
+                heads.stops.insert((task, stop.case), (stop.since, backlog));
             }
         }
         heads
     }
+
+    /// Takes the task and the key of each deferred source record.
+    fn add_deferred(&mut self, records: impl Iterator<Item = (Partition, KeyDigest)>) {
+        let stops = self.stops.iter_mut();
+        let stops = stops.map(|((task, _), (_, backlog))| (*task, backlog));
+        let retries = self.retries.iter_mut();
+        let retries = retries.map(|((task, _), backlog)| (*task, backlog));
+        let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (task, backlog) in stops.chain(retries) {
+            let key = (task, KeyDigest::of(&backlog.key));
+            by_key.entry(key).or_default().push(backlog);
+        }
+        for key in records {
+            for backlog in by_key.get_mut(&key).into_iter().flatten() {
+                backlog.records += 1;
+            }
+        }
+    }
+}
+
+fn read_state(
+    client: &PipelineClient,
+    mut each: impl FnMut(&StateRecord<'_>),
+) -> Result<(), DlqError> {
+    let ranges = client.logs.ranges(&client.pipeline.state.name)?;
+    Ok(client.logs.read_all(&ranges, |partition, record| {
+        each(&StateRecord {
+            partition,
+            offset: record.offset,
+            at: record.timestamp,
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &|| record.headers.clone(),
+        });
+    })?)
+}
+
+/// The order key of an entry that names one of the `wanted` heads.
+fn key_behind<'a>(logged: &StateRecord<'a>, wanted: &BTreeSet<Head>) -> Option<&'a [u8]> {
+    let task = logged.partition;
+    let entry = StateEntry::read(logged.key, logged.value).ok()?;
+    if let StateEntry::Stop { key, stop } = entry {
+        return wanted
+            .contains(&Head::Case(task, stop?.case))
+            .then_some(key);
+    }
+    let StateEntry::Blockers { key, blockers } = entry else {
+        return None;
+    };
+    let mut retries = blockers?.waiting.into_iter();
+    let is_wanted = retries.any(|retry| wanted.contains(&Head::Retry(task, retry.origin)));
+    is_wanted.then_some(key)
 }
 
 #[cfg(test)]
@@ -108,6 +216,24 @@ mod tests {
     }
 
     #[test]
+    fn a_backlog_has_its_key_and_counts_the_deferred_records_of_that_key_in_its_task() {
+        let log = Log::default()
+            .stopped(3, "a", "orders/3/1#1")
+            .held(3, "a", 0, 0)
+            .stopped(3, "b", "orders/3/2#1");
+        let head = Head::Case(Partition(3), "orders/3/1#1".parse().unwrap());
+        let wanted = BTreeSet::from([head.clone()]);
+        let mut keys = Vec::new();
+        log.read(|logged| keys.extend(key_behind(logged, &wanted).map(<[u8]>::to_vec)));
+        assert_eq!(keys, [b"a"]);
+        let mut heads = heads(&log);
+        let deferred = [(3, b"a"), (3, b"a"), (3, b"b"), (2, b"a")].into_iter();
+        heads.add_deferred(deferred.map(|(task, key)| (Partition(task), KeyDigest::of(key))));
+        let backlog = heads.backlog(&head).unwrap();
+        assert_eq!((&backlog.key[..], backlog.records), (&b"a"[..], 3));
+    }
+
+    #[test]
     fn a_key_waits_for_its_retry_but_not_for_a_resend_of_its_dead_letter() {
         let log = Log::default()
             .blocked(3, "a", &[4], None)
@@ -124,7 +250,9 @@ mod tests {
                 decoded: None,
             };
             let pending = DeadLetter::new(&TopicName::new("orders"), Partition(3), record);
-            heads(&log).held_behind_pending(&pending)
+            let heads = heads(&log);
+            let mut candidates = Head::of_pending(&pending).into_iter();
+            candidates.find_map(|head| Some(heads.backlog(&head)?.records))
         };
         assert_eq!([4, 5].map(held), [Some(1), None]);
     }

@@ -13,9 +13,10 @@ use crate::error::DlqError;
 use crate::ranges;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, CaseIndex, State, Step};
-use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
+use redrive_core::record::position::{OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
 
+mod deleted;
 mod duplicates;
 mod named;
 mod page;
@@ -224,51 +225,12 @@ impl<'a> CaseReader<'a> {
         }
     }
 
-    /// The matching cases whose dead letters retention has deleted, with their tasks.
+    /// The matching cases whose dead letters are deleted, with their tasks.
     pub(crate) fn without_evidence(
         &self,
         filter: &Filter,
     ) -> Result<Vec<(Partition, CaseId, Case)>, DlqError> {
-        let asked = self.client.now();
-        let mut ranges = self
-            .client
-            .logs
-            .ranges(&self.client.pipeline.dead_letter.name)?;
-        let mut lost = Vec::new();
-        // A partition that still has its very first record has lost none.
-        ranges.retain(|range| range.from > Offset(0) && !filter.needs_record());
-        let cases = if ranges.is_empty() {
-            Vec::new()
-        } else {
-            self.case_ranges()?
-        };
-        for range in &ranges {
-            let task = range.partition;
-            let mut first = None;
-            let mut index = CaseIndex::default();
-            self.client
-                .logs
-                .read(std::slice::from_ref(range), |_, record| {
-                    first = Some(record.timestamp);
-                    ControlFlow::Break(())
-                })?;
-            self.steps(
-                cases
-                    .iter()
-                    .find(|range| range.partition == task)
-                    .cloned()
-                    .as_slice(),
-                |_, step| {
-                    if step.case.opened < first.unwrap_or(asked) {
-                        index.set(&step.id, &step.case);
-                    }
-                },
-            )?;
-            let matching = index.cases().filter(|(id, case)| {
-                case.state.awaits_person() && filter.matches_id_and_time(id, case.opened)
-            });
-            lost.extend(matching.map(|(id, case)| (task, id, case)));
-        }
+        let mut lost = deleted::cases(self, filter)?;
         let mut stopping = stopping::without_letter(self, filter)?;
         let known = BTreeSet::from_iter(lost.iter().map(|(task, id, _)| (task, id)));
         stopping

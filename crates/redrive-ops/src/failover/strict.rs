@@ -210,12 +210,17 @@ impl StoppingLetters {
             let Some((number, letter)) = letters.last_key_value() else {
                 continue;
             };
+            // A dead letter of a backlog that was given up has stopped no key.
+            let reason = parsed(letter, &name::REASON);
+            if before.is_none() && reason == Some(Reason::PredecessorDead) {
+                continue;
+            }
             let is_import = parsed::<u32>(letter, &name::REPLAYS) == Some(0);
             let Some((key, envelope)) = read_letter(task, letter, policy) else {
                 continue;
             };
             // The dead letter of a lost retry does not have the timestamp of its record.
-            let is_lost_retry = parsed(letter, &name::REASON) == Some(Reason::Named(RETRY_LOST));
+            let is_lost_retry = reason == Some(Reason::Named(RETRY_LOST));
             let has_record = letters.values().any(|letter| is_in(in_source, letter));
             if has_record
                 || (before.is_some() || !is_import)

@@ -174,6 +174,12 @@ pub fn format_range((first, last): (i64, i64)) -> String {
 }
 
 fn parked(of_key: &CollectedKey, place: i64) -> String {
+    if let Some(given_up) = &of_key.blockers.given_up
+        && Some(place) <= given_up.last_held
+    {
+        return "an operator has given it up: it becomes a dead letter when its task runs"
+            .to_owned();
+    }
     if let Some(stop) = &of_key.stop {
         return format!("case {} has stopped its key", stop.case);
     }

@@ -1,6 +1,7 @@
 //! The recent calls of each tenant, server and source topic, summed over the heartbeats of all workers.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -70,6 +71,9 @@ pub struct PartySummary {
     pub(crate) hung_for: u64,
     /// The records behind a key.
     pub(crate) held: usize,
+    /// For a key, when the record that blocks it first failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) since: Option<i64>,
     pub(crate) example: Option<FailureSummary>,
     /// All successes and failures of the workers that report it.
     #[serde(skip)]
@@ -137,6 +141,8 @@ pub struct Evidence {
     pub(super) is_strict: bool,
     /// Whether records are also held behind one that only waits for its due time.
     pub(super) delays_hold_keys: bool,
+    /// The delay of the first tier, if records wait behind a retry.
+    pub(super) first_retry: Option<Duration>,
 }
 
 impl Evidence {
@@ -172,6 +178,7 @@ impl Evidence {
         }
         let keys = reported.filter(|party| party.subject == Subject::Key);
         let rejections = calls.clone().filter_map(|recent| recent.rejection.as_ref());
+        let first_tier = policy.schedule.delays.first().copied();
         let latencies = calls.clone().filter_map(|recent| recent.latency);
         Self {
             slow: latencies
@@ -189,6 +196,7 @@ impl Evidence {
             dead_letters,
             is_strict: policy.order.is_strict(),
             delays_hold_keys: policy.order.is_strict() && policy.due.is_some(),
+            first_retry: first_tier.filter(|_| policy.order.parks()),
             ..Self::default()
         }
     }

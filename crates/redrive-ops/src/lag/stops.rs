@@ -110,8 +110,13 @@ impl StoppedKeys {
         } else {
             "replay or close the case"
         };
+        let give_up = if key.waiting > 0 {
+            "; `redrive dlq close --dead-letter-backlog` also gives up those records"
+        } else {
+            ""
+        };
         format!(
-            "case `{}` has stopped its key for {}, with {} behind it; {way_out}",
+            "case `{}` has stopped its key for {}, with {} behind it; {way_out}{give_up}",
             key.case,
             span(key.age_seconds),
             counted(key.waiting, "record")

@@ -10,6 +10,7 @@ use serde::Serialize;
 use strum::IntoStaticStr;
 use utoipa::ToSchema;
 
+use crate::lag::blocked_key;
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::report::{HungCalls, PipelineLag, Warning};
 use crate::lag::state::{PipelineState, StateInputs, span};
@@ -18,9 +19,6 @@ use redrive_core::worker::party::HUNG_AFTER;
 
 /// The largest default timeout. A longer one declares that calls are slow.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Holding a record through the short tiers of a retry schedule is routine.
-const BLOCKED_SECONDS: f64 = 300.0;
 
 /// Each process has its own limit, and there can be many processes.
 const MAX_DATA_WARNINGS: usize = 200;
@@ -155,23 +153,33 @@ fn key_blocked(lag: &PipelineLag) -> Option<Warning> {
     if lag.evidence.delays_hold_keys && lag.evidence.key.is_none() {
         return None;
     }
+    if lag.evidence.first_retry.is_some() && blocked_key::is_chance(lag) {
+        return None;
+    }
+    let routine = blocked_key::routine_seconds(lag);
     let (tasks, durations): (Vec<_>, Vec<_>) = lag
         .held
         .iter()
         .filter_map(|held| Some((held.partition, held.blocked_seconds?)))
-        .filter(|(_, seconds)| *seconds >= BLOCKED_SECONDS)
+        .filter(|(_, seconds)| *seconds >= routine)
         .filter(|(task, seconds)| {
             !lag.jobs
                 .iter()
                 .any(|jobs| jobs.explain_hold(*task, *seconds))
         })
         .unzip();
-    let longest = span(durations.into_iter().reduce(f64::max)?);
+    // A new owner does not know for how long the records have been held.
+    let failing = blocked_key::failing_seconds(lag).filter(|seconds| *seconds >= routine);
+    let longest = span(durations.into_iter().chain(failing).reduce(f64::max)?);
+    let place = if tasks.is_empty() {
+        String::new()
+    } else {
+        format!("{}: ", named(&tasks))
+    };
     Some(Warning {
         kind: WarningKind::KeyBlocked,
         reason: format!(
-            "{}: a key has been blocked for {longest}; its records are held behind a retry or a missing version",
-            named(&tasks)
+            "{place}a key has been blocked for {longest}; its records are held behind a retry or a missing version"
         ),
         next: format!("redrive versions ls --held --pipeline {}", lag.pipeline),
     })

@@ -3,6 +3,7 @@
 //! The checker knows nothing about a worker's internals. It reads only the logs, the group's
 //! offsets and the handler calls.
 
+mod backlog;
 mod calls;
 mod cases;
 mod concurrency;
@@ -201,6 +202,7 @@ pub(crate) struct Checker {
     handler_data: HandlerData,
     holds: HeldRecords,
     strict: StrictOrder,
+    backlogs: backlog::Backlogs,
     cases: Cases,
     failures: Failures,
     /// The slots in the state topic, each with its task.
@@ -295,6 +297,7 @@ impl Checker {
             handler_data: HandlerData::default(),
             holds: HeldRecords::default(),
             strict: StrictOrder::default(),
+            backlogs: backlog::Backlogs::default(),
             cases: Cases::default(),
             failures: Failures::default(),
             job_slots: BTreeSet::new(),

@@ -17,6 +17,7 @@ use super::swarm::SHORT_RETENTION;
 
 use super::lineage;
 use super::slot::Slot;
+use super::versions::order_key;
 use super::world::{Faults, Step, World};
 
 /// The start of the id of a replay with `--ignore-expiry`.
@@ -119,7 +120,28 @@ impl World {
             opened: case.opened,
             change,
         };
+        let command = self.may_give_up(command, &letter.record);
         self.ask(place.partition, command);
+    }
+
+    /// Sometimes makes the close or cancel of a record also give up the backlog of its key.
+    fn may_give_up(&mut self, command: Command, record: &Record) -> Command {
+        let order = &self.plan.policy.order;
+        let ends_wait = matches!(
+            command,
+            Command::Cancel { .. }
+                | Command::Case {
+                    change: Change::Close(..),
+                    ..
+                }
+        );
+        // The runs of a calm plan are compared, and a backlog depends on the scheduling.
+        let key =
+            order_key(order, record).filter(|_| ends_wait && order.parks() && !self.plan.is_calm());
+        match key {
+            Some(key) if self.random.chance(25) => command.with_backlog(key.into()),
+            _ => command,
+        }
     }
 
     /// Performs one operator action. Often a second operator soon acts on the same target.
@@ -135,13 +157,18 @@ impl World {
             }
             OperatorTarget::Waiting(tier, partition, offset) => {
                 let lane = self.plan.policy.name_of(Lane::Tier(tier));
+                let place = TopicPartition::lane(Lane::Tier(tier), partition);
+                let copy = self.cluster.log(place).at(offset).cloned();
                 let offset = Offset(offset);
                 let cancels = self.random.chance(30);
-                let command = if cancels {
+                let mut command = if cancels {
                     Command::Cancel { lane, offset }
                 } else {
                     Command::Expedite { lane, offset }
                 };
+                if let Some(copy) = copy {
+                    command = self.may_give_up(command, &copy.record);
+                }
                 self.ask(partition, command);
                 self.random.chance(25).then_some(aim)
             }

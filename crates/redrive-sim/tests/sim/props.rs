@@ -279,7 +279,7 @@ proptest! {
             let read = Answer::read(&Answer::key(&id), Some(&answer.to_bytes()));
             prop_assert_eq!(read, Some((id, Ok(answer.clone()))));
         }
-        let audit = Reply { head, origin: origin(), answer, trace: Trace::Audit, closes_task: false }.audit("orders");
+        let audit = Reply { head, origin: origin(), answer, trace: Trace::Audit, closes_task: false, given_up: None }.audit("orders");
         let line: serde_json::Value = serde_json::from_slice(&audit).unwrap();
         prop_assert!(line["by"].is_string() || line["result"] == "refused");
         prop_assert!(audit.len() < 8_000);

@@ -17,6 +17,8 @@ pub struct CaseIndex {
     /// The count and earliest opening time per kind, so that a tally need not scan all cases.
     kinds: BTreeMap<CaseGroup, (u64, Seconds)>,
     floor: Option<CaseFloor>,
+    /// The dead letters of the cases that were opened before this time are deleted.
+    first_letter: Seconds,
 }
 
 /// Case counts and ages.
@@ -52,7 +54,7 @@ struct IndexedCase {
 }
 
 /// Seconds since the Unix epoch. Sufficient until 2106.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct Seconds(u32);
 
 /// The key by which cases are grouped for counting.
@@ -62,6 +64,7 @@ struct CaseGroup {
     opened: Option<Seconds>,
     lease_end: Option<Timestamp>,
     reference: Option<Seconds>,
+    is_letter_deleted: bool,
 }
 
 impl CaseIndex {
@@ -119,12 +122,20 @@ impl CaseIndex {
             self.uncount(&before);
         }
         self.slots.insert(id, &slot);
-        let (count, first) = self
-            .kinds
-            .entry(self.kind(&slot))
-            .or_insert((0, slot.opened));
-        *count = count.saturating_add(1);
-        *first = slot.opened.min(*first);
+        self.count(&slot);
+    }
+
+    /// Notes that the dead letter topic has nothing older than `time`.
+    pub fn set_first_letter(&mut self, time: Timestamp) {
+        let time = Seconds::of(time);
+        let before = std::mem::replace(&mut self.first_letter, time);
+        let mut unfinished = self.kinds.iter().filter(|(kind, _)| kind.opened.is_some());
+        if time != before && unfinished.any(|(_, (_, first))| *first < time.max(before)) {
+            self.kinds.clear();
+            let slots = std::mem::take(&mut self.slots);
+            slots.values().for_each(|slot| self.count(&slot));
+            self.slots = slots;
+        }
     }
 
     /// Removes the cases last changed before `before`, mirroring the topic's retention.
@@ -145,7 +156,8 @@ impl CaseIndex {
         self.floor = self.floor.max(Some(floor));
     }
 
-    /// Counts the cases as of `now`. Dead letters older than `kept_since` are assumed deleted.
+    /// Counts the cases as of `now`. Dead letters older than `kept_since` are assumed deleted, even if
+    /// the topic still has them.
     pub fn tally(&self, kept_since: Timestamp, now: Timestamp) -> Tally {
         let mut tally = Tally::default();
         for (kind, (cases, first)) in &self.kinds {
@@ -155,7 +167,7 @@ impl CaseIndex {
             } else {
                 kind.state
             };
-            let is_lost = state.awaits_person() && oldest < kept_since;
+            let is_lost = state.awaits_person() && (kind.is_letter_deleted || oldest < kept_since);
             let state = if is_lost { State::EvidenceLost } else { state };
             let count = tally
                 .states
@@ -206,7 +218,15 @@ impl CaseIndex {
             opened: awaits.then(|| slot.opened.minute()),
             lease_end: self.unpack(slot).lease_end(),
             reference: (awaits && slot.by_reference).then(|| slot.origin_timestamp.minute()),
+            is_letter_deleted: awaits && slot.opened < self.first_letter,
         }
+    }
+
+    fn count(&mut self, slot: &IndexedCase) {
+        let kind = self.kind(slot);
+        let (count, first) = self.kinds.entry(kind).or_insert((0, slot.opened));
+        *count = count.saturating_add(1);
+        *first = slot.opened.min(*first);
     }
 
     fn uncount(&mut self, slot: &IndexedCase) {

@@ -310,3 +310,25 @@ fn new_cases_are_numbered_above_the_floor_even_after_its_entry_has_expired() {
     index.set(&id.unwrap(), &Case::open(now, now));
     assert_eq!(index.highest(&other), 1_800_000_000);
 }
+
+#[test]
+fn cases_before_the_first_dead_letter_have_lost_their_evidence_even_within_one_minute() {
+    let second = |seconds: i64| Timestamp::from_millis(seconds * 1_000);
+    let mut index = CaseIndex::default();
+    let id = |offset: i64| format!("t/0/{offset}#1").parse::<CaseId>().unwrap();
+    for at in [61, 62, 70] {
+        index.set(&id(at), &Case::open(second(at), second(at)));
+    }
+    let counts = |index: &CaseIndex| {
+        let states = index.tally(second(0), second(80)).states;
+        [State::Open, State::EvidenceLost]
+            .map(|state| states.get(&state).map_or(0, |count| count.cases))
+    };
+    index.set_first_letter(second(70));
+    assert_eq!(counts(&index), [1, 2]);
+    let closed = Case::open(second(61), second(61)).next(State::Failed, None, second(75));
+    index.set(&id(61), &closed);
+    assert_eq!(counts(&index), [1, 1]);
+    index.set_first_letter(second(62));
+    assert_eq!(counts(&index), [2, 0]);
+}

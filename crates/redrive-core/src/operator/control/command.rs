@@ -43,6 +43,7 @@ mod name {
     pub(crate) const SKIP_VERSIONS: &str = "skip-versions";
     pub(crate) const EXPEDITE: &str = "expedite";
     pub(crate) const CANCEL: &str = "cancel";
+    pub(crate) const DEAD_LETTER_BACKLOG: &str = "dead-letter-backlog";
     pub(crate) const CLOSE_TASK: &str = "close-task";
     pub(crate) const COPY_UNTIL: &str = "copy-until";
 }
@@ -95,6 +96,14 @@ pub enum Command {
         /// The record's offset in that tier.
         offset: Offset,
     },
+    /// End what a key waits for, and dead-letter the records behind it without calls. It has its own
+    /// name, so that an older worker refuses it instead of calling the handler with them.
+    DeadLetterBacklog {
+        /// The order key.
+        key: Bytes,
+        /// The close of the case that has stopped the key, or the cancel of its retry.
+        head: Box<Self>,
+    },
     /// Finish the calls, commit for the last time, and restore once `topics grow` has moved the keys.
     CloseTask,
     /// Let the copier continue with a source topic that has grown.
@@ -102,6 +111,22 @@ pub enum Command {
 }
 
 impl Command {
+    /// Makes a close or a cancel also dead-letter the backlog of this order key.
+    #[must_use]
+    pub fn with_backlog(self, key: Bytes) -> Self {
+        let head = Box::new(self);
+        Self::DeadLetterBacklog { key, head }
+    }
+
+    /// The inverse of [`Self::with_backlog`]. Any other command is returned as it is.
+    pub fn without_backlog(&self) -> &Self {
+        if let Self::DeadLetterBacklog { head, .. } = self {
+            head
+        } else {
+            self
+        }
+    }
+
     /// Returns the name used in requests, responses and audit records.
     pub const fn word(&self) -> &'static str {
         match self {
@@ -115,6 +140,7 @@ impl Command {
             Self::Case { change, .. } => change.word(),
             Self::Expedite { .. } => name::EXPEDITE,
             Self::Cancel { .. } => name::CANCEL,
+            Self::DeadLetterBacklog { .. } => name::DEAD_LETTER_BACKLOG,
             Self::CloseTask => name::CLOSE_TASK,
             Self::CopyUntil(_) => name::COPY_UNTIL,
         }
@@ -141,6 +167,7 @@ impl Command {
             | Self::Case { .. }
             | Self::Expedite { .. }
             | Self::Cancel { .. }
+            | Self::DeadLetterBacklog { .. }
             | Self::CloseTask
             | Self::CopyUntil(_) => self.to_string(),
         };
@@ -182,6 +209,9 @@ impl Command {
             }
             Self::Expedite { lane, offset } | Self::Cancel { lane, offset } => {
                 json!({ "lane": lane, "offset": offset.0 })
+            }
+            Self::DeadLetterBacklog { key, head } => {
+                json!({ "key": STANDARD.encode(key), "head": head.word(), "of-head": head.arguments() })
             }
         }
     }
@@ -242,18 +272,18 @@ impl Command {
                 lane: sanitize(text("lane")?, LONGEST_NAME),
                 offset: Offset(number("offset")?),
             }),
+            name::DEAD_LETTER_BACKLOG => match (text("head")?, arguments.get("of-head")) {
+                (head @ ("close" | name::CANCEL), Some(of_head)) => {
+                    Ok(Self::read(head, of_head)?.with_backlog(read_key(arguments).map_err(bad)?))
+                }
+                _ => Err(bad("`head` is not a close or a cancel".to_owned())),
+            },
             name::CLOSE_TASK => Ok(Self::CloseTask),
-            name::COPY_UNTIL => {
-                let until = arguments.get("until").cloned();
-                let until = until
-                    .and_then(|offsets| serde_json::from_value::<Option<Vec<i64>>>(offsets).ok());
-                let until = until.ok_or_else(|| bad("missing offsets `until`".to_owned()))?;
-                Ok(Self::CopyUntil(CopyLimit {
-                    topic: TopicName::new(&sanitize(text("topic")?, LONGEST_NAME)),
-                    partitions: number("partitions")?.try_into().unwrap_or(usize::MAX),
-                    until: until.map(|offsets| offsets.into_iter().map(Offset).collect()),
-                }))
-            }
+            name::COPY_UNTIL => Ok(Self::CopyUntil(CopyLimit {
+                until: read_until(arguments).map_err(bad)?,
+                topic: TopicName::new(&sanitize(text("topic")?, LONGEST_NAME)),
+                partitions: number("partitions")?.try_into().unwrap_or(usize::MAX),
+            })),
             name::PAUSE => Ok(Self::Pause),
             name::RESUME => Ok(Self::Resume),
             name::PAUSE_TENANT => tenant().map(Self::PauseTenant),
@@ -290,16 +320,28 @@ impl Command {
     }
 
     fn read_skip_versions(arguments: &Value) -> Result<Self, String> {
-        let key = arguments.get("key").and_then(Value::as_str);
-        let key = key.and_then(|key| STANDARD.decode(key).ok());
-        let key = key.ok_or_else(|| "missing base64 `key`".to_owned())?;
+        let key = read_key(arguments)?;
         let to = arguments.get("to").and_then(Value::as_i64);
         let to = to.ok_or_else(|| "missing version `to`".to_owned())?;
         Ok(Self::SkipVersions {
-            key: Bytes::from(key),
+            key,
             to: Version(to),
         })
     }
+}
+
+fn read_key(arguments: &Value) -> Result<Bytes, String> {
+    let key = arguments.get("key").and_then(Value::as_str);
+    let key = key.and_then(|key| STANDARD.decode(key).ok());
+    key.map(Bytes::from)
+        .ok_or_else(|| "missing base64 `key`".to_owned())
+}
+
+fn read_until(arguments: &Value) -> Result<Option<Vec<Offset>>, String> {
+    let until = arguments.get("until").cloned();
+    let until = until.and_then(|offsets| serde_json::from_value::<Option<Vec<i64>>>(offsets).ok());
+    let until = until.ok_or_else(|| "missing offsets `until`".to_owned())?;
+    Ok(until.map(|offsets| offsets.into_iter().map(Offset).collect()))
 }
 
 impl fmt::Display for Command {
@@ -337,6 +379,7 @@ impl fmt::Display for Command {
             Self::Expedite { lane, offset } | Self::Cancel { lane, offset } => {
                 write!(f, " {lane} at {offset}")
             }
+            Self::DeadLetterBacklog { head, .. } => write!(f, " and {head}"),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{Answer, Head};
 use crate::operator::case::Step;
 use crate::record::Record;
 use crate::record::position::Origin;
-use crate::state::Pause;
+use crate::state::{GivenUp, Pause};
 use crate::time::Timestamp;
 
 /// The result of one record of the control lane.
@@ -23,6 +23,8 @@ pub struct Reply {
     pub trace: Trace,
     /// Whether the transaction is the task's last one, and says so in the state topic.
     pub closes_task: bool,
+    /// The backlog that the transaction marks among the blockers of the request's key.
+    pub given_up: Option<GivenUp>,
 }
 
 /// What a request writes besides its response. Every variant includes an audit record.

@@ -119,6 +119,33 @@ fn commands_about_cases_tenants_and_waiting_records_are_read_back() {
 }
 
 #[test]
+fn a_backlog_is_given_up_only_with_a_close_or_a_cancel_and_under_a_name_of_its_own() {
+    let of_case = |change| Command::Case {
+        id: "t/0/7#2".parse().unwrap(),
+        seen: 3,
+        opened: Timestamp::from_millis(5),
+        change,
+    };
+    let cancel = Command::Cancel {
+        lane: "retry.5s".to_owned(),
+        offset: Offset(9),
+    };
+    let close = of_case(Change::Close(State::WontFix, "why".to_owned()));
+    let others = [of_case(Change::Reopen), Command::Pause];
+    let valid = [close, cancel].map(|head| (head, true));
+    for (head, is_valid) in valid.into_iter().chain(others.map(|head| (head, false))) {
+        let asked = Request {
+            command: head.with_backlog(Bytes::from_static(b"secret\xff")),
+            ..request()
+        };
+        assert_eq!(asked.command.word(), "dead-letter-backlog");
+        assert!(!asked.command.to_string().contains("secret"));
+        let found = read(&record(Some(&asked.key()), Some(&asked.value()))).1;
+        assert_eq!(found.ok(), is_valid.then_some(asked.command));
+    }
+}
+
+#[test]
 fn a_skip_carries_keys_of_any_bytes() {
     let command = Command::SkipVersions {
         key: Bytes::from_static(b"a\0\xff"),
@@ -297,6 +324,7 @@ fn junk_is_rejected_with_a_small_audit_record() {
             answer,
             trace: Trace::Audit,
             closes_task: false,
+            given_up: None,
         }
         .audit("orders");
         assert!(audit.len() < 8_000, "{} bytes", audit.len());

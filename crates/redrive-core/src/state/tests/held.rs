@@ -97,6 +97,24 @@ fn aside() -> Blockers {
 }
 
 #[test]
+fn a_given_up_backlog_has_a_format_that_earlier_releases_refuse() {
+    let given_up = Some(crate::state::GivenUp {
+        behind: origin(99),
+        last_held: Some(7),
+        last_deferred: Some(Offset(120)),
+    });
+    for others in [Blockers::default(), waiting(), aside()] {
+        let blockers = Blockers {
+            given_up: given_up.clone(),
+            ..others
+        };
+        let bytes = blockers.to_bytes();
+        assert_eq!((bytes[0], blockers.is_empty()), (4, false));
+        assert_eq!(Blockers::read(&bytes), Some(blockers));
+    }
+}
+
+#[test]
 fn entries_of_keys_are_read_in_every_format_and_written_in_the_newest() {
     let key = &b"a\0"[..];
     for (held, bytes) in [(held(), HELD), (tombstone(), TOMBSTONE)] {

@@ -258,7 +258,10 @@ impl GuardFixture {
             assert!(matches!(
                 other.unwrap(),
                 None | Some(
-                    StateEntry::Deferred(_) | StateEntry::JobSlot(_) | StateEntry::PausedTenants
+                    StateEntry::Deferred(_)
+                        | StateEntry::JobSlot(_)
+                        | StateEntry::Withdrawn(..)
+                        | StateEntry::PausedTenants
                 )
             ));
             assert_eq!(keys.unreadable(), None);

@@ -7,6 +7,7 @@ use super::*;
 use redrive_core::config::policy::{OrderKey, OrderMode};
 use redrive_core::record::position::Origin;
 use redrive_core::state::{Blockers, DeadPredecessor, blockers_key};
+use redrive_core::worker::party::ExampleFailure;
 use redrive_core::worker::read::RestoredTask;
 
 /// A handler that outputs the source offset of its record.
@@ -67,6 +68,39 @@ fn a_retry_that_succeeds_before_its_write_is_confirmed_blocks_nothing() {
     fixture.reassign();
     arrive(&mut fixture, 1, echo_offset);
     assert_eq!((fixture.effects(), fixture.held()), (vec![0, 1], vec![]));
+}
+
+#[test]
+fn a_record_of_a_recreated_source_does_not_take_the_place_of_a_retry_with_its_offset() {
+    let mut fixture = parked();
+    fixture.offsets.insert(Lane::Source, Offset(0));
+    fixture.reassign();
+    arrive(&mut fixture, 1, echo_offset);
+    assert_eq!(fixture.effects(), [0; 0]);
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.effects(), [0, 1, 2, 3, 0]);
+}
+
+#[test]
+fn the_next_owner_knows_how_often_the_retry_of_a_key_has_failed() {
+    let mut policy = parking();
+    policy.schedule.last_tier_repeats = 5;
+    let mut fixture = GuardFixture::new(policy);
+    arrive(&mut fixture, 7, |_| fails(Class::Transient));
+    let mut restored = Vec::new();
+    for _ in 0..3 {
+        fixture.reassign();
+        let now = fixture.worker.now();
+        let keys = fixture.worker.engine.stats(now).calls.parties.keys;
+        let of_key = |(key, failure): (_, ExampleFailure)| {
+            (failure.attempt, fixture.worker.engine.held_behind(key))
+        };
+        restored.push(keys.into_iter().map(of_key).next());
+        fixture.retry_arrives(0);
+        fixture.run(|_| fails(Class::Transient));
+    }
+    assert_eq!(restored, [None, Some((2, 6)), Some((3, 6))]);
 }
 
 #[test]

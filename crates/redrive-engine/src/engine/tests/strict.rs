@@ -20,13 +20,13 @@ pub(super) fn strict() -> Policy {
 }
 
 /// The record at offset 0 is a dead letter, and three more are held.
-fn stopped(policy: Policy) -> GuardFixture {
+pub(super) fn stopped(policy: Policy) -> GuardFixture {
     let mut fixture = GuardFixture::new(policy);
     arrive(&mut fixture, 4, |_| fails(Class::Permanent));
     fixture
 }
 
-fn stops(fixture: &GuardFixture) -> Vec<String> {
+pub(super) fn stops(fixture: &GuardFixture) -> Vec<String> {
     let stops = fixture.keys().stops.into_entries();
     stops.map(|(_, stop)| stop.case.to_string()).collect()
 }
@@ -279,6 +279,19 @@ fn a_record_that_is_read_again_does_not_take_the_place_of_its_retry() {
     fixture.retry_arrives(0);
     fixture.run(echo_offset);
     assert_eq!(fixture.effects(), [0, 1, 0, 1]);
+}
+
+#[test]
+fn a_case_does_not_get_the_id_of_a_stop_that_has_outlived_its_source_and_its_cases() {
+    let mut fixture = stopped(strict());
+    fixture.offsets.insert(Lane::Source, Offset(0));
+    fixture.reassign();
+    fixture.fetch(Lane::Source, record(0, "other"));
+    fixture.run(|_| fails(Class::Permanent));
+    assert_eq!(stops(&fixture), ["orders/0/0#1", "orders/0/0#2"]);
+    close_first_case(&mut fixture);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.effects(), [1, 2, 3]);
 }
 
 #[test]

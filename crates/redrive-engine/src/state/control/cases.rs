@@ -131,6 +131,12 @@ impl Control {
         }
     }
 
+    pub(crate) fn set_first_letter(&mut self, time: Timestamp) {
+        if let Some(index) = &mut self.cases.index {
+            index.set_first_letter(time);
+        }
+    }
+
     /// Reserves the case of the replay at `offset` for the replay lane, until its fate is
     /// committed.
     pub(crate) fn reserve_case(

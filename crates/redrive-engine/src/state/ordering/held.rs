@@ -29,7 +29,7 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::position::{Offset, Origin};
 use redrive_core::state::guard::{KeyHash, Version, fingerprint};
-use redrive_core::state::{Blockers, HeldEntry};
+use redrive_core::state::{Blockers, GivenUp, HeldEntry};
 use redrive_core::time::Timestamp;
 use reload::ReloadQueue;
 use table::KeyTable;
@@ -38,6 +38,7 @@ mod ages;
 mod blocking;
 mod cache;
 pub(crate) mod gaps;
+pub(crate) mod given_up;
 pub(crate) mod orphans;
 mod reload;
 mod table;
@@ -249,6 +250,46 @@ impl HeldRecords {
         self.keys.get(key)
     }
 
+    /// The position of the last record of a key, unless that is released.
+    pub(crate) fn last_unreleased(&self, key: KeyHash) -> Option<i64> {
+        let state = self.keys.get(key).filter(|state| state.has_unreleased())?;
+        state.records.last_key_value().map(|(last, _)| *last)
+    }
+
+    pub(crate) fn committed_blockers(&self, key: KeyHash) -> Option<Blockers> {
+        Some(self.keys.get(key)?.committed.clone())
+    }
+
+    pub(crate) fn given_up(&self, key: KeyHash) -> Option<GivenUp> {
+        self.keys.get(key)?.blockers.given_up.clone()
+    }
+
+    /// Lowers the bounds of what a key has given up to the records that a restore has found.
+    /// `deferred_through` returns its last deferred record up to an offset.
+    pub(crate) fn trim_given_up(
+        &mut self,
+        key: KeyHash,
+        name: Bytes,
+        deferred_through: impl FnOnce(Offset) -> Option<Offset>,
+    ) {
+        let Some(stored) = self.given_up(key) else {
+            return;
+        };
+        self.keys.change(key, |state| {
+            let held_through = |last| Some(*state.records.range(..=last).next_back()?.0);
+            let left = GivenUp {
+                last_held: stored.last_held.and_then(held_through),
+                last_deferred: stored.last_deferred.and_then(deferred_through),
+                behind: stored.behind.clone(),
+            };
+            if left != stored {
+                state.committed.given_up = left.unless_finished();
+                state.blockers = state.committed.clone();
+                self.outdated.insert(key, name);
+            }
+        });
+    }
+
     pub(crate) fn on_settled(&mut self, key: KeyHash, settled: &Settled, is_contiguous: bool) {
         if let Disposition::Hold { position, due } = settled.fate {
             let value = settled.envelope.value.as_deref();
@@ -287,7 +328,9 @@ impl HeldRecords {
                 | Disposition::Wait { .. }
                 | Disposition::Store { .. }
         );
-        waits || settled.dead_predecessor.is_some() || self.keys.contains(key)
+        let gives_up =
+            matches!(&settled.fate, Disposition::Answered(reply) if reply.given_up.is_some());
+        waits || gives_up || settled.dead_predecessor.is_some() || self.keys.contains(key)
     }
 
     /// The blockers of a key once these records are committed; `None` if the state topic needs no

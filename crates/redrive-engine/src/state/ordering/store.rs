@@ -291,7 +291,7 @@ impl KeyStore {
             self.held
                 .on_settled(key, settled, self.mode.is_contiguous());
             if order.is_strict()
-                && settled.fate.opens_case()
+                && settled.fate.stops_key()
                 && order.key_of(&settled.envelope).is_some()
             {
                 self.stops.on_dead_letter(key, at);

@@ -9,6 +9,7 @@ use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::last_commit::CommitHistory;
 use redrive_core::state::source_scan::SourceScan;
+use redrive_core::time::Timestamp;
 use redrive_core::worker::read::{
     ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, RetryScan,
     TaskRestore,
@@ -51,6 +52,8 @@ pub enum BackgroundResult {
     Deferred(Box<DeferredLoad>),
     /// The cases that earlier owners of a task wrote.
     Cases(LoadedCases),
+    /// For each task, the time before which its dead letters are deleted.
+    FirstLetters(Vec<(Partition, Timestamp)>),
     /// The committed record at a position of a tier, if any.
     Record(FoundRecord),
     /// The last record of each key in a range of the source.

@@ -10,7 +10,7 @@ use crate::dlq::filter::Filter;
 use crate::dlq::key_heads::KeyHeads;
 use crate::error::DlqError;
 use redrive_core::operator::case::{Case, CaseId};
-use redrive_core::record::position::{Offset, Partition};
+use redrive_core::record::position::Partition;
 
 /// The matching cases that are unfinished, with their tasks. One that the cases topic has lost too is
 /// open with claim version 1, as it is for its worker.
@@ -23,16 +23,6 @@ pub(in crate::dlq) fn without_letter(
         return Ok(Vec::new());
     }
     let topic = &client.pipeline.dead_letter.name;
-    // A list need not read the state topic before retention has deleted anything. A named case is
-    // always looked for, because a recreated topic starts at offset 0 again.
-    let has_deleted = client
-        .logs
-        .bounds(topic)?
-        .iter()
-        .any(|range| range.from > Offset(0));
-    if !has_deleted && filter.cases.is_empty() {
-        return Ok(Vec::new());
-    }
     let mut cases = BTreeMap::new();
     for (task, id, since) in KeyHeads::read(client)?.stops() {
         if filter.matches_id_and_time(id, since) {

@@ -8,7 +8,7 @@ use super::{PartySummary, Subject};
 use crate::lag::calls::{WINDOW, millis, sum, summarise};
 use crate::lag::warning::long_call;
 use redrive_core::state::guard::KeyHash;
-use redrive_core::time::Monotonic;
+use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::party::{ExampleFailure, Party, PartyCalls, PartyCounts};
 
 /// The most parties, and the most keys, that are followed.
@@ -158,6 +158,7 @@ impl PartyHistory {
                 hung: trouble.hung.len(),
                 hung_for: trouble.hung.iter().copied().max().map_or(0, millis),
                 held: 0,
+                since: None,
                 calls_of_workers: (0, 0),
                 example: usual
                     .map(|(_, at, failure)| (at, failure))
@@ -179,6 +180,7 @@ impl PartyHistory {
             subject: Subject::Key,
             consecutive_failures: failed_key.failure.attempt.into(),
             held: failed_key.held,
+            since: failed_key.failure.since.map(Timestamp::as_millis),
             example: Some(example(failed_key.at, &failed_key.failure)),
             ..PartySummary::default()
         }));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::of_pipeline::rejection_since;
 use super::{Action, ActionKind, Example, Party, PartyKind, Problem, ProblemKind, before};
+use crate::lag::blocked_key::{failing_seconds, is_chance, keeps_failing};
 use crate::lag::parties::{self, PartySummary, Subject};
 use crate::lag::report::PipelineLag;
 use crate::lag::state::span;
@@ -13,10 +14,7 @@ use redrive_core::config::tenant::TenantState;
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::text::count::counted;
 
-/// A record that fails this often is unlikely to have met unrelated errors.
-const MANY_ATTEMPTS: u64 = 3;
-
-/// A key whose blocker has failed less often is listed after this many seconds.
+/// A key that is not stuck is listed after this many seconds, if its retry has failed too.
 const LISTED_HOLD_SECONDS: f64 = 15.0;
 
 pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
@@ -202,10 +200,11 @@ fn blocked_key(lag: &PipelineLag) -> Option<Problem> {
         .held
         .iter()
         .filter_map(|held| held.blocked_seconds)
+        .chain(failing_seconds(lag))
         .reduce(f64::max);
-    let needs_attention =
-        warning.is_some() || key.is_some_and(|key| key.consecutive_failures >= MANY_ATTEMPTS);
-    if !needs_attention && (key.is_none() || seconds < Some(LISTED_HOLD_SECONDS)) {
+    let needs_attention = warning.is_some() || keeps_failing(lag);
+    let fails_again = key.is_some_and(|key| key.consecutive_failures > 1) && !is_chance(lag);
+    if !needs_attention && (!fails_again || seconds < Some(LISTED_HOLD_SECONDS)) {
         return None;
     }
     let attempts = key.map(|key| {

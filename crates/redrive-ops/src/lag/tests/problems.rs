@@ -218,6 +218,36 @@ fn a_recent_burst_is_listed_before_older_dead_letters() {
     assert_eq!(names, ["tenant-3", "pay"]);
 }
 
+fn is_stuck(steps: &str) -> bool {
+    let all = problems(&noisy(steps));
+    all.iter()
+        .any(|problem| problem.kind.as_str() == "key-blocked" && problem.needs_attention)
+}
+
+#[test]
+fn a_key_is_stuck_at_once_if_its_retry_has_failed_for_long_under_an_earlier_owner() {
+    assert!(is_stuck(
+        "first-failure 900, oldest-held 0, blocker 2, wait 4"
+    ));
+    assert!(!is_stuck(
+        "first-failure 70, oldest-held 0, blocker 2, wait 4"
+    ));
+}
+
+#[test]
+fn the_wait_for_a_first_retry_does_not_make_a_key_stuck() {
+    let held = "first-tier 600, oldest-held 0, blocker 1";
+    assert!(!is_stuck(&format!("{held}, wait 620")));
+    assert!(is_stuck(&format!("{held}, wait 680")));
+}
+
+#[test]
+fn failures_that_the_error_rate_explains_do_not_make_a_key_stuck() {
+    let busy = "load 1000 2 1, wait 30, oldest-held 0";
+    assert!(!is_stuck(&format!("{busy}, blocker 3, wait 4")));
+    assert!(is_stuck(&format!("{busy}, blocker 5, wait 4")));
+}
+
 #[test]
 fn a_blocked_key_has_the_command_that_shows_it() {
     let problem = json!(problems(&noisy("oldest-held 0, blocker 3, wait 20"))[0]);

@@ -12,7 +12,7 @@ use crate::lag::warning::hung_calls;
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::position::TopicName;
 use redrive_core::state::guard::KeyHash;
-use redrive_core::time::Monotonic;
+use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::calls::{CallCounts, FailureKind};
 use redrive_core::worker::party::{ExampleFailure, HUNG_AFTER, Party};
 
@@ -27,6 +27,8 @@ pub(super) struct Traffic {
     pub(super) faults: Vec<(String, u64, Option<u16>)>,
     /// The attempt of a record that fails next, with 4 records behind its key.
     pub(super) blocker: Option<u32>,
+    /// When that record first failed.
+    pub(super) blocked_since: Option<Timestamp>,
     running: Vec<(Monotonic, [Party; 3])>,
     calls: CallHistory,
     parties: PartyHistory,
@@ -66,6 +68,7 @@ impl Traffic {
         if let Some(attempt) = self.blocker.take() {
             let failure = ExampleFailure {
                 attempt,
+                since: self.blocked_since,
                 ..failure(Some(423), "locked")
             };
             counts.parties.add_key_failure(KeyHash::MIN, failure);
@@ -143,6 +146,7 @@ fn failure(status: Option<u16>, detail: &str) -> ExampleFailure {
         detail: detail.to_owned(),
         server: None,
         attempt: 1,
+        since: None,
     }
 }
 

@@ -285,6 +285,10 @@ impl World {
                     self.traffic().latency = None;
                 }
                 ["blocker", attempt] => self.traffic().blocker = attempt.parse().ok(),
+                ["first-failure", age] => self.traffic().blocked_since = Some(ago(age)),
+                ["first-tier", seconds] => {
+                    self.pipeline.policy.schedule.delays[0] = now.wall.since(ago(seconds))
+                }
                 ["names", names] => {
                     let summary = serde_json::json!({ "names": names });
                     self.worker.tenants = serde_json::from_value(summary).unwrap();

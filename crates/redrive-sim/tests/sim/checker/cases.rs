@@ -158,8 +158,20 @@ impl Checker {
         }
     }
 
-    /// The commands that a transaction reports as applied, with their partitions.
+    /// The commands that a transaction reports as applied, with their partitions. One that gives up a
+    /// backlog counts as its close or cancel.
     pub(super) fn applied_commands(
+        &self,
+        cluster: &Cluster,
+        serial: TxnNumber,
+    ) -> Vec<(i32, Command)> {
+        let applied = self.applied_requests(cluster, serial).into_iter();
+        applied
+            .map(|(partition, command)| (partition, command.without_backlog().clone()))
+            .collect()
+    }
+
+    pub(super) fn applied_requests(
         &self,
         cluster: &Cluster,
         serial: TxnNumber,

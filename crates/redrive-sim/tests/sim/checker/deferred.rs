@@ -65,6 +65,9 @@ impl Checker {
         match command {
             Command::PauseTenant(tenant) => drop(pauses.insert((partition, tenant), offset)),
             Command::ResumeTenant(tenant) => drop(pauses.remove(&(partition, tenant))),
+            Command::DeadLetterBacklog { key, .. } => {
+                self.backlog_requested((partition, key.to_vec()))
+            }
             Command::AcknowledgeLoss(_) => self.loss.acknowledge(partition),
             _ => {}
         }

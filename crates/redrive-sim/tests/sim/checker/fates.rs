@@ -100,6 +100,7 @@ impl Checker {
         self.counts(cluster, serial, &consumed)?;
         self.parked_in_order(cluster, serial)?;
         self.notes(cluster, serial)?;
+        self.check_backlogs(cluster, serial)?;
         self.check_case_writes(cluster, serial, &consumed)?;
         self.check_stops(cluster, serial)?;
         if self.skips_scans {

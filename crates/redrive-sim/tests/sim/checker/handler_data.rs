@@ -242,7 +242,7 @@ impl Checker {
     fn is_handled_again(&self, cluster: &Cluster, newer: RecordOrigin) -> bool {
         match self.histories[&newer].state {
             State::Unread | State::Deferred => true,
-            // A record whose call was not committed may be cancelled, or follow a dead letter. Its
+            // A record whose call was not committed may be cancelled, or be given up. Its
             // replay is its repeat.
             State::Waiting(place, offset) => {
                 place.topic == Topic::State
@@ -255,7 +255,7 @@ impl Checker {
                     .iter()
                     .rfind(|ending| ending.root == newer);
                 last.is_some_and(
-                    |ending| matches!(&ending.fate, Fate::Dead(why) if why == "cancelled"),
+                    |ending| matches!(&ending.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead"),
                 )
             }
             State::Emitted | State::Dropped => false,

@@ -118,6 +118,12 @@ impl HeldRecords {
         }
     }
 
+    /// The held records of a key, each with the offset of its entry.
+    pub(super) fn of_key(&self, key: &TaskKey) -> impl Iterator<Item = (RecordOrigin, i64)> {
+        let places = (key.clone(), i64::MIN)..=(key.clone(), i64::MAX);
+        self.standing.range(places).map(|(_, held)| *held)
+    }
+
     /// The number of retries and replays among the deferred records of a task.
     pub(super) fn stored(&self, partition: i32) -> usize {
         self.standing

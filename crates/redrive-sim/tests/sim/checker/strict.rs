@@ -121,7 +121,11 @@ impl Checker {
                 .and_then(|id| id.parse().ok())
                 .expect("a case");
             let key = order_key(&policy.order, &letter.record).map(|key| (place.partition, key));
-            let Some(key) = key.filter(|_| text("redrive-reason") != Some("cancelled")) else {
+            let stops = !matches!(
+                text("redrive-reason"),
+                Some("cancelled" | "predecessor-dead")
+            );
+            let Some(key) = key.filter(|_| stops) else {
                 self.strict.finished.insert(root);
                 continue;
             };

@@ -32,7 +32,7 @@ macro_rules! command_names {
     };
 }
 
-command_names! { Pause Resume PauseTenant ResumeTenant AcknowledgeLoss AcceptRepeats Case Expedite Cancel CloseTask }
+command_names! { Pause Resume PauseTenant ResumeTenant AcknowledgeLoss AcceptRepeats Case Expedite Cancel DeadLetterBacklog CloseTask }
 
 /// The other inputs are required of the seeds with runtime inputs.
 pub(super) fn expected() -> impl Iterator<Item = Situation> {

@@ -1,5 +1,6 @@
 //! How the fate of a record changes the blockers of its key.
 
+use super::given_up;
 use crate::delivery::{Disposition, Settled};
 use redrive_core::record::headers::input;
 use redrive_core::state::guard::Version;
@@ -15,6 +16,7 @@ pub(super) fn update_blockers(blockers: &mut Blockers, settled: &Settled) {
     if settled.is_unlisted && !keeps_waiting(settled) {
         blockers.unlisted = blockers.unlisted.saturating_sub(1);
     }
+    blockers.given_up = given_up::after(blockers.given_up.take(), settled);
     blockers.dead = match &settled.dead_predecessor {
         Some(dead) => Some((**dead).clone()),
         None => blockers
@@ -60,14 +62,13 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
         }
         // It keeps waiting as before.
         Disposition::Hop { .. } if settled.life_before_guard.is_none() => return,
-        // After a rewind, a source record can have the position of the retry.
-        Disposition::Hold { .. }
-            if settled.envelope.version.is_none()
-                && settled.read_from.is_source_record(settled.id.lane) =>
+        Disposition::Defer | Disposition::Store { .. } | Disposition::Answered(_) => return,
+        // After a rewind or in a recreated source, a source record can have the position of the retry.
+        _ if settled.envelope.version.is_none()
+            && settled.read_from.is_source_record(settled.id.lane) =>
         {
             return;
         }
-        Disposition::Defer | Disposition::Store { .. } | Disposition::Answered(_) => return,
         Disposition::Hop { .. }
         | Disposition::Emit(_)
         | Disposition::Filtered

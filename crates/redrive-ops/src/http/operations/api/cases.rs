@@ -14,7 +14,7 @@ use crate::dlq::filter::FilterArgs;
 use crate::http::operations::response::ApiError;
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
-use crate::request::{self, ReleasedKeys, RequestPreview};
+use crate::request::{self, BacklogFate, ReleasedKeys, RequestPreview};
 use redrive_core::operator::case::State;
 use redrive_topology::duration;
 
@@ -62,6 +62,9 @@ pub(in crate::http::operations) struct CloseRequest {
     /// With the contiguous guard: keeps later versions blocked.
     #[serde(default)]
     keep_blocked: bool,
+    /// With `order = "strict"`: the records behind these cases become dead letters without calls.
+    #[serde(default)]
+    dead_letter_backlog: bool,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -72,6 +75,9 @@ pub(in crate::http::operations) struct ChangePreview {
     cases: Vec<PreviewedCase>,
     #[serde(skip_serializing_if = "Option::is_none")]
     releases: Option<ReleasedKeys>,
+    /// Instead of `releases`, if those records become dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backlog: Option<ReleasedKeys>,
     digest: Digest,
 }
 
@@ -130,7 +136,8 @@ pub(in crate::http::operations) fn close(
         request.note,
         request.skip_version,
         request.keep_blocked,
-    )?;
+    )?
+    .with_backlog(BacklogFate::of_option(request.dead_letter_backlog));
     let request = ChangeRequest {
         filter: request.filter,
         claim_version: request.claim_version,
@@ -179,11 +186,14 @@ impl ChangeRequest {
                     subject: request.subject.clone(),
                     obstacle: request.obstacle.clone(),
                 });
+            let keys = ReleasedKeys::of(requests.iter().filter_map(|request| request.releases));
+            let [releases, backlog] = change.backlog().split(keys);
             return Ok(ChangeReply::Preview(ChangePreview {
                 matched: requests.len(),
                 refused: preview.refused,
                 cases: cases.collect(),
-                releases: ReleasedKeys::of(requests.iter().filter_map(|request| request.releases)),
+                releases,
+                backlog,
                 digest: digest(&requests),
             }));
         }

@@ -13,7 +13,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::BytesInput;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
-use crate::request::{self, ReleasedKeys};
+use crate::request::{self, BacklogFate, ReleasedKeys};
 use crate::search::{self, Trace, TraceRequest, TraceSubject};
 use crate::sources::parse_source_topic;
 use redrive_core::config::tenant::Tenant;
@@ -75,6 +75,8 @@ pub(in crate::http::operations) struct WithdrawRequest {
     lane: Option<String>,
     /// Required without a filter and a lane.
     all: bool,
+    /// Only for a cancel: the records that wait behind these become dead letters without calls.
+    dead_letter_backlog: bool,
     /// Applies the change. The default is a preview.
     yes: bool,
 }
@@ -141,6 +143,9 @@ pub(in crate::http::operations) struct WithdrawPreview {
     leaves_keys_blocked: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     releases: Option<ReleasedKeys>,
+    /// Instead of `releases`, if those records become dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backlog: Option<ReleasedKeys>,
     /// The deferred source records that only the lane `deferred` selects. Of the filter, only the tenant
     /// narrows this count.
     unselected_source: usize,
@@ -261,11 +266,17 @@ impl WithdrawRequest {
         selection
             .check_for_change(self.all)
             .map_err(|error| not_prepared(error, "set one, or `all`"))?;
+        let fate = BacklogFate::of_option(self.dead_letter_backlog);
+        records.check_backlog(action, fate)?;
         if self.yes {
-            let names = records.names(&selection, action)?.waiting;
-            let first = names.iter().take(MAX_WITHDRAWN);
-            let requests: Vec<_> = first.map(|name| action.to_request(name)).collect();
-            let remaining = names.len() - requests.len();
+            let selected = records.names(&selection, action)?;
+            let request = |name: &Origin| {
+                let backlog = selected.releasing.get(name);
+                action.to_request(name).releasing(backlog, fate)
+            };
+            let first = selected.waiting.iter().take(MAX_WITHDRAWN);
+            let requests: Vec<_> = first.map(request).collect();
+            let remaining = selected.waiting.len() - requests.len();
             let audited = AuditAction {
                 filter: selection.words(&client.redactor()),
                 ..context.action.clone()
@@ -281,6 +292,7 @@ impl WithdrawRequest {
         }
         let mut tiers = BTreeMap::new();
         let selected = records.names(&selection, action)?;
+        let [releases, backlog] = fate.split(selected.released_keys());
         for name in selected.waiting {
             *tiers.entry(name.topic.to_string()).or_default() += 1;
         }
@@ -293,7 +305,8 @@ impl WithdrawRequest {
             unselected_source: records.unselected_source(&selection, Some(action))?,
             filter: Box::new(selection.terms),
             leaves_keys_blocked: records.leaves_keys_blocked(action),
-            releases: ReleasedKeys::of(selected.releasing.into_values()),
+            releases,
+            backlog,
         }))
     }
 }
