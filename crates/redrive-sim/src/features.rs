@@ -13,20 +13,23 @@ pub struct Features {
     pub batches: bool,
     pub runtime_inputs: bool,
     pub offsets_as_versions: bool,
+    /// The order is `key`, whatever else is drawn.
+    pub default_order: bool,
     /// The numbers of workers and of partitions, in place of the plan's own.
     pub size: Option<(usize, i32)>,
 }
 
 impl Features {
     pub fn of(seed: u64) -> Self {
-        if seed >= swarm::FIRST_SEED {
-            Self::draw(&mut Random::new(seed ^ 0xfea7))
+        if seed >= swarm::FIRST_RECORDED_SEED {
+            Self::draw(seed)
         } else {
             Self::of_recorded_seed(seed)
         }
     }
 
-    fn draw(random: &mut Random) -> Self {
+    fn draw(seed: u64) -> Self {
+        let random = &mut Random::new(seed ^ 0xfea7);
         let failure_policy = random.chance(40);
         let batches = random.chance(25);
         Self {
@@ -40,6 +43,7 @@ impl Features {
             runtime_inputs: random.chance(30),
             offsets_as_versions: random.chance(25),
             size: Some((random.between(1, 3) as usize, random.between(1, 3) as i32)),
+            default_order: seed >= swarm::FIRST_SEED && random.chance(50),
         }
     }
 
@@ -56,6 +60,7 @@ impl Features {
             batches: has(batches::FIRST_SEED),
             runtime_inputs: has(runtime_inputs::FIRST_SEED),
             offsets_as_versions: has(versions::FIRST_OFFSET_SEED),
+            default_order: false,
             size: None,
         }
     }

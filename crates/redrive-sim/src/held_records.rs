@@ -15,17 +15,7 @@ use redrive_core::state::guard::Version;
 /// change.
 pub fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x4e1d));
-    let (bytes, per_worker) = [
-        (0, 10_000),
-        (20_000, 10_000),
-        (20_000, 5),
-        (64 << 20, 10_000),
-    ][(mix(seed) % 4) as usize];
-    let held = HeldBounds {
-        per_key: *random.pick(&[2, 4, 10_000]),
-        bytes,
-        per_worker,
-    };
+    let held = bounds(seed, &mut random);
     // This draw keeps the plans of recorded seeds as they are.
     random.pick(&[(), ()]);
     match &order.mode {
@@ -67,6 +57,20 @@ pub fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
         | OrderMode::Strict
         | OrderMode::Latest(_)
         | OrderMode::Contiguous(_) => order,
+    }
+}
+
+pub fn bounds(seed: u64, random: &mut Random) -> HeldBounds {
+    let (bytes, per_worker) = [
+        (0, 10_000),
+        (20_000, 10_000),
+        (20_000, 5),
+        (64 << 20, 10_000),
+    ][(mix(seed) % 4) as usize];
+    HeldBounds {
+        per_key: *random.pick(&[2, 4, 10_000]),
+        bytes,
+        per_worker,
     }
 }
 

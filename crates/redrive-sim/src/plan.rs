@@ -269,7 +269,7 @@ impl Plan {
         let features = Features::of(seed);
         let (workers, partitions) = features.size.unwrap_or((workers, partitions));
         let mut policy = Policy {
-            order: super::versions::order(seed, features.offsets_as_versions),
+            order: super::versions::order(seed, &features),
             ..policy(&mut random, tiers)
         };
         // Derived from the seed rather than drawn, and off for the regression seeds that were found

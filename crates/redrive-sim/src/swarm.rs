@@ -38,7 +38,10 @@ pub const POSITION_HEADER: &str = "input-position";
 /// The headers that differ between a record and its mirrored copy.
 const SIMULATED_HEADERS: [&str; 2] = [MIRROR_HEADER, POSITION_HEADER];
 
-pub const FIRST_SEED: u64 = 2_000_000_001;
+pub const FIRST_SEED: u64 = 5_000_000_001;
+/// The swarm seeds from here to [`FIRST_SEED`] draw the default order no more often than the fixed plans
+/// do. Regression seeds and planted bugs depend on that.
+pub const FIRST_RECORDED_SEED: u64 = 2_000_000_001;
 
 /// With a short `forget-after`, operators find no dead letter that is older.
 pub const SHORT_RETENTION: Duration = Duration::from_secs(10);
@@ -52,6 +55,8 @@ pub struct Swarm {
     pub is_calm: bool,
     /// Percent of the records that may fail on their own.
     pub failing: u64,
+    /// Percent of the records that become dead letters until they are replayed.
+    pub doomed: u64,
     /// Whether `forget-after` acts within the run.
     pub forgets: bool,
     pub tenants: Option<Tenants>,
@@ -73,7 +78,7 @@ static DEFAULTS: LazyLock<Policy> = LazyLock::new(|| {
 });
 
 pub fn add(mut plan: Plan) -> Plan {
-    if plan.seed < FIRST_SEED {
+    if plan.seed < FIRST_RECORDED_SEED {
         return plan;
     }
     let random = &mut Random::new(plan.seed ^ 0x5a43);
@@ -83,6 +88,7 @@ pub fn add(mut plan: Plan) -> Plan {
     let mut swarm = Swarm {
         is_calm,
         failing: *random.pick(&[0, 10, 10, if is_calm { 30 } else { 100 }]),
+        doomed: 0,
         forgets: false,
         tenants: None,
         actions: Vec::new(),
@@ -96,6 +102,9 @@ pub fn add(mut plan: Plan) -> Plan {
     } else {
         thin_out_faults(&mut plan, random);
         swarm.forgets = draw_expiry(&mut policy, random);
+        if plan.features.default_order && plan.features.operators {
+            swarm.doomed = *random.pick(&[0, 20, 60]);
+        }
     }
     if random.chance(70) {
         swarm.tenants = Tenants::draw(&mut plan, &mut policy, is_calm, random);

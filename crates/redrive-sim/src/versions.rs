@@ -1,6 +1,7 @@
 //! Which plans have a guard, and its settings.
 
-use super::held_records::holding;
+use super::features::Features;
+use super::held_records::{bounds, holding};
 use super::plan::Fault;
 use super::random::{Random, mix};
 use super::topic;
@@ -22,8 +23,16 @@ pub const VERSION: &str = "rev";
 pub const FIRST_OFFSET_SEED: u64 = 31_250_001;
 
 /// The order policy of a seed. Uses its own random stream, so the rest of the plan does not change.
-pub fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
+pub fn order(seed: u64, features: &Features) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x7e57));
+    if features.default_order {
+        return OrderPolicy {
+            key: order_key(&mut random),
+            held: bounds(seed, &mut random),
+            ..OrderPolicy::default()
+        };
+    }
+    let uses_offsets = features.offsets_as_versions;
     if !random.chance(40) && !uses_offsets {
         return holding(OrderMode::None.into(), seed);
     }
@@ -41,11 +50,7 @@ pub fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
         (rules.equal, rules.tombstone) = Default::default();
     }
     let mode = OrderMode::Latest(rules);
-    let key = if random.chance(15) {
-        OrderKey::Partition
-    } else {
-        OrderKey::Record
-    };
+    let key = order_key(&mut random);
     holding(
         OrderPolicy {
             key,
@@ -54,6 +59,14 @@ pub fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
         },
         seed,
     )
+}
+
+fn order_key(random: &mut Random) -> OrderKey {
+    if random.chance(15) {
+        OrderKey::Partition
+    } else {
+        OrderKey::Record
+    }
 }
 
 /// Periods in which the stale topic is unwritable. Uses its own random stream.

@@ -10,6 +10,7 @@ use redrive_engine::Input;
 
 use super::checker::broken;
 use super::coverage::Situation;
+use super::lineage::RecordOrigin;
 use super::planted_bugs::Bug;
 use super::source::HandlerHealth;
 use super::world::{Step, WorkerStep, World};
@@ -106,6 +107,10 @@ impl World {
             .any(|delivery| delivery.id.partition != first);
         if has_several && id.0.is_multiple_of(7) && !self.plan.is_calm() {
             cancel(&mut result);
+            for delivery in &deliveries {
+                self.checker
+                    .note_doubt(RecordOrigin::of(&delivery.envelope));
+            }
         }
         self.note_batch(&result, max_records);
         self.worker_after(slot, takes, WorkerStep::BatchEnds(result));

@@ -4,6 +4,7 @@
 //! offsets and the handler calls.
 
 mod backlog;
+mod blocked_keys;
 mod calls;
 mod cases;
 mod concurrency;
@@ -20,6 +21,7 @@ mod jobs;
 mod journal;
 mod loss;
 mod origins;
+mod overtaking;
 mod positions;
 mod rejections;
 mod repeats;
@@ -45,6 +47,7 @@ use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::worker::event::{Target, Transaction};
 use redrive_core::worker::invariant::{Breach, Invariant};
 
+use self::blocked_keys::BlockedKeys;
 use self::calls::{Call, CallKey};
 use self::cases::Cases;
 use self::concurrency::TenantCalls;
@@ -54,6 +57,7 @@ use self::finished::Finished;
 use self::handler_data::HandlerData;
 use self::held::HeldRecords;
 use self::loss::Loss;
+use self::overtaking::Overtaking;
 use self::rejections::RejectedForm;
 use self::requests::TrackedRequest;
 use self::strict::StrictOrder;
@@ -201,6 +205,8 @@ pub(crate) struct Checker {
     versions: Versions,
     handler_data: HandlerData,
     holds: HeldRecords,
+    blocked_keys: BlockedKeys,
+    overtaking: Overtaking,
     strict: StrictOrder,
     backlogs: backlog::Backlogs,
     cases: Cases,
@@ -296,6 +302,8 @@ impl Checker {
             calling: BTreeSet::new(),
             handler_data: HandlerData::default(),
             holds: HeldRecords::default(),
+            blocked_keys: BlockedKeys::default(),
+            overtaking: Overtaking::new(plan),
             strict: StrictOrder::default(),
             backlogs: backlog::Backlogs::default(),
             cases: Cases::default(),

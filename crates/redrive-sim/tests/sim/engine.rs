@@ -17,6 +17,7 @@ use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive_core::record::{Record, source_key};
 use redrive_core::state::deferred::is_deferral_key;
+use redrive_core::state::tail::{OrderEpoch, Tail, tail_key};
 use redrive_core::state::{PositionAccuracy, StateEntry, applied_key};
 use redrive_core::time::{Now, Timestamp};
 use redrive_core::worker::batch::BatchResult;
@@ -388,6 +389,10 @@ impl SimEngine {
                 .iter_mut()
                 .flat_map(|task| &mut task.mark.deferred)
                 .for_each(|deferred| deferred.stored_due = None),
+            Bug::SuccessStored => {
+                let tails = Vec::from_iter(transaction.writes.iter().filter_map(tail_of_output));
+                transaction.writes.extend(tails);
+            }
             Bug::FollowerFirst => self.followers.apply_bug(transaction),
             Bug::OffsetTooLow => {
                 for (lane, offset) in transaction
@@ -496,6 +501,27 @@ fn corrupt_position(bug: Bug, write: &mut Write) -> bool {
         write.value = Some(position.to_bytes());
     }
     bug != Bug::NoteKept || position.standing == PositionAccuracy::Exact
+}
+
+/// A state entry for the key of an output.
+fn tail_of_output(write: &Write) -> Option<Write> {
+    let key = write
+        .key
+        .as_ref()
+        .filter(|_| write.target == Target::Output)?;
+    let tail = Tail {
+        epoch: OrderEpoch(0),
+        first: Offset(0),
+        last: Offset(0),
+        floor: None,
+        at: Timestamp::from_millis(0),
+    };
+    Some(Write {
+        target: Target::State,
+        key: Some(tail_key(key)),
+        value: Some(tail.to_bytes()),
+        ..write.clone()
+    })
 }
 
 fn omit_topic(write: &mut Write) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use redrive_core::config::policy::OrderMode;
 use redrive_core::operator::case::{CaseIndex, Step};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition};
@@ -101,6 +102,10 @@ impl World {
         }
         let owner = (self.slots[slot].process(), partition, epoch);
         self.checker.restored.insert(owner, self.now);
+        self.checker.note_inherited_doubt(&self.cluster, partition);
+        if mark.is_none() || !matches!(found.lanes[Lane::Source.index()], LaneStart::Committed(_)) {
+            self.checker.note_reset(&self.cluster, partition);
+        }
         if self.cluster.group.owner(partition) == Some(owner.0) {
             self.checker.owner_restored(owner);
         }
@@ -394,6 +399,14 @@ impl World {
         }
     }
 
+    /// Whether this is the source of a task that has a retry under `key`.
+    fn awaits_retry(&self, partition: Partition, lane: Lane) -> bool {
+        let waiting = self.checker.count(&self.cluster, partition.0).first_waiting;
+        lane == Lane::Source
+            && self.plan.policy.order.mode == OrderMode::Key
+            && waiting.keys().any(|lane| matches!(lane, Lane::Tier(_)))
+    }
+
     pub(crate) fn fetch_ready(
         &mut self,
         slot: usize,
@@ -404,6 +417,10 @@ impl World {
         if self.stalled_until > self.now {
             let wait = self.latency();
             return self.worker_after(slot, wait, WorkerStep::FetchReady(partition.0, epoch, lane));
+        }
+        if self.bug == Some(Bug::SourceWaitsForRetries) && self.awaits_retry(partition, lane) {
+            let step = WorkerStep::FetchReady(partition.0, epoch, lane);
+            return self.worker_after(slot, Duration::from_millis(100), step);
         }
         if self.skips_deleted(slot, partition, epoch, lane) {
             return;

@@ -12,6 +12,7 @@ use redrive_engine::Input;
 use super::cluster::transactions::TxnEnd;
 use super::cluster::{Topic, TopicPartition};
 use super::coverage::Situation;
+use super::exemption::Exemption;
 use super::held_records;
 use super::lineage::RecordOrigin;
 use super::planted_bugs::Bug;
@@ -124,6 +125,15 @@ impl World {
             .checker
             .check_strict_call(&self.cluster, caller, delivery, outcome);
         self.check(in_turn);
+        if !Exemption::DeploymentChanged.covers(self.plan.change().is_some()) {
+            let checker = &mut self.checker;
+            let in_order = checker
+                .check_key_not_blocked(&self.cluster, caller, delivery)
+                .and_then(|()| {
+                    checker.check_overtaking_call(&self.cluster, caller, delivery, outcome)
+                });
+            self.check(in_order);
+        }
         !self.plan.has_failure_policy() || self.survives(slot, delivery, outcome)
     }
 

@@ -131,6 +131,8 @@ pub(crate) fn apply_bug(keys: &mut Keys, bug: Option<Bug>) {
             }
         }
         Some(Bug::StopsForgotten) => keys.stops.clear(),
+        Some(Bug::TailsForgotten) => keys.tails.clear(),
+        Some(Bug::FloorsForgotten) => keys.tails.values_mut().for_each(|tail| tail.floor = None),
         Some(Bug::ClockWhileStopped) => keys.clock += Duration::from_secs(3_600),
         _ => {}
     }

@@ -49,6 +49,7 @@ mod props;
 mod read_back;
 mod regressions;
 mod rejection;
+mod replays;
 mod reports;
 mod retention;
 mod run;

@@ -3,32 +3,23 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use redrive_core::operator::case::{CaseId, Change, State};
+use redrive_core::operator::case::{Change, State};
 use redrive_core::operator::control::Command;
+use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, TierIndex};
-use redrive_core::record::{Header, HeaderName, Record};
 
-use super::cluster::log::{Isolation, Stored};
+use super::cluster::log::Isolation;
 use super::cluster::transactions::TxnNumber;
 use super::cluster::{Topic, TopicPartition};
 use super::control_requests::asked_by;
 use super::swarm::SHORT_RETENTION;
 
-use super::lineage;
+use super::replays::{Consent, case_id, is_replayable};
 use super::slot::Slot;
 use super::versions::order_key;
 use super::world::{Faults, Step, World};
 
-/// The start of the id of a replay with `--ignore-expiry`.
-pub(crate) const IGNORES_EXPIRY: &str = "r-any-age-";
-
 pub(crate) use redrive_sim::operators::FIRST_SEED;
-
-/// Prefixes of the dead letter headers that a replay keeps in addition to the user headers.
-const KEPT: [&str; 7] = [
-    "origin-", "first-", "event-id", "version", "case", "in-doubt", "input",
-];
 
 /// The target of an operator's action.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +46,15 @@ impl World {
         if self.plan.policy.order.is_strict() && self.plan.change().is_none() {
             self.schedule_resolutions(serial);
         }
+        for root in self.checker.take_overtaken_cases() {
+            let letter = self.last_dead_letter(root).expect("it has a case");
+            let topic = Topic::DeadLetter;
+            let place = TopicPartition {
+                topic,
+                ..root.place
+            };
+            self.schedule_resolution(place, letter.record.offset.0);
+        }
         if !self.plan.features.operators {
             return;
         }
@@ -73,17 +73,21 @@ impl World {
     fn schedule_resolutions(&mut self, serial: TxnNumber) {
         let letters = self.cluster.written(serial, Topic::DeadLetter);
         for (place, offset) in Vec::from_iter(letters.map(|(place, offset, _)| (place, offset))) {
-            let longest = *self.random.pick(&[10, 1_000, 30_000]);
-            let wait = match self.plan.is_calm() {
-                true => Duration::from_secs(1),
-                false => self.random.millis(0, longest),
-            };
-            self.actions_left += 1;
-            self.after(wait, Step::Resolve(place, offset));
+            self.schedule_resolution(place, offset);
         }
     }
 
-    /// Replays or closes a case, and returns to it until it is finished.
+    fn schedule_resolution(&mut self, place: TopicPartition, offset: i64) {
+        let longest = *self.random.pick(&[10, 1_000, 30_000]);
+        let wait = match self.plan.is_calm() {
+            true => Duration::from_secs(1),
+            false => self.random.millis(0, longest),
+        };
+        self.actions_left += 1;
+        self.after(wait, Step::Resolve(place, offset));
+    }
+
+    /// Replays or closes a case, and returns to it until it is finished. An overtaken one is sent anyway.
     pub(crate) fn resolve(&mut self, place: TopicPartition, offset: i64) {
         let letter = self.cluster.log(place).at(offset).expect("it was written");
         let letter = letter.clone();
@@ -103,12 +107,15 @@ impl World {
         let replays = !self.plan.is_calm()
             && is_replayable(&letter)
             && self.random.chance(50 / u64::from(id.number))
-            && self
-                .sources
-                .as_mut()
-                .is_none_or(|sources| sources.reserve(&id.origin));
-        if replays {
-            return self.replay(place.partition, letter.record);
+            && self.reserves_origin(&id);
+        if replays
+            && letter
+                .origin
+                .is_some_and(|root| self.checker.was_overtaken(root))
+        {
+            return self.send_dead_letter(letter, Consent::Forced);
+        } else if replays {
+            return self.replay(letter);
         }
         let change = match case.state_at(Slot::new(0).wall(self.now)) {
             State::Claimed => Change::Release,
@@ -218,16 +225,12 @@ impl World {
         let Some(case) = self.checker.case(&id).cloned() else {
             return;
         };
-        if self
-            .sources
-            .as_mut()
-            .is_some_and(|sources| !sources.reserve(&id.origin))
-        {
+        if !self.reserves_origin(&id) {
             return;
         }
 
         let change = match self.random.below(10) {
-            0..=4 if is_replayable(&letter) => return self.replay(place.partition, letter.record),
+            0..=4 if is_replayable(&letter) => return self.replay(letter),
             5 => Change::Release,
             6 => Change::Close(State::WontFix, "no".to_owned()),
             // An operator who reopens a replay that seems lost accepts that its record may run
@@ -251,48 +254,6 @@ impl World {
         );
     }
 
-    /// Sends a copy of a dead letter under a new replay id, regardless of the state of its case.
-    fn replay(&mut self, partition: i32, mut letter: Record) {
-        let replays = lineage::number(&letter.headers, "redrive-replays").unwrap_or(0) + 1;
-        let is_named = lineage::text(&letter.headers, "redrive-reason") != Some("no-operation-id");
-        letter.headers.retain(
-            |header| match header.name.as_str().strip_prefix("redrive-") {
-                Some("operation-id") => is_named,
-                Some(name) => KEPT.iter().any(|kept| name.starts_with(kept)),
-                None => true,
-            },
-        );
-        letter.timestamp = Slot::new(0).wall(self.now);
-        let due = letter.timestamp.plus(self.plan.policy.schedule.delays[0]);
-        let number = self.random.next();
-        let ignores_expiry =
-            self.plan.policy.failure.expires_after.is_some() && number.is_multiple_of(2);
-        let prefix = if ignores_expiry { IGNORES_EXPIRY } else { "r" };
-        let id = format!("{prefix}{number:x}");
-
-        self.log_line(format_args!(
-            "{:?} is sent as {id}",
-            lineage::text(&letter.headers, "redrive-case")
-        ));
-        let due = self
-            .random
-            .chance(20)
-            .then(|| ("redrive-due", due.to_string()));
-        let own = [
-            ("redrive-replay-id", id),
-            ("redrive-replays", replays.to_string()),
-        ];
-        let ignore = ignores_expiry.then(|| ("redrive-ignore-expiry", "true".to_owned()));
-        for (name, value) in own.into_iter().chain(due).chain(ignore) {
-            letter.headers.push(Header {
-                name: HeaderName::from_static(name),
-                value: Some(Bytes::from(value)),
-            });
-        }
-        self.cluster
-            .append_plain(TopicPartition::lane(Lane::Replay, partition), letter);
-    }
-
     pub(crate) fn ask(&mut self, partition: i32, command: Command) {
         let by = *self.random.pick(&["ada", "bob"]);
         let id = format!("{:x}", self.random.next());
@@ -302,16 +263,4 @@ impl World {
             asked_by(by, &id, command, self.now),
         );
     }
-}
-
-fn case_id(letter: &Stored) -> CaseId {
-    let id = lineage::text(&letter.record.headers, "redrive-case");
-    id.expect("a case").parse().expect("its id")
-}
-
-fn is_replayable(letter: &Stored) -> bool {
-    lineage::text(&letter.record.headers, "redrive-payload-ref").is_none()
-        && letter
-            .origin
-            .is_some_and(|root| root.place.topic == Topic::Source)
 }

@@ -217,6 +217,22 @@ pub(crate) enum Bug {
     ReturnsForgotten,
     /// Each task takes all of `max-open` for its share.
     MaxOpenNotDivided,
+    /// Every replay is sent as if it were forced.
+    ReplaysForced,
+    /// A new owner does not know which calls have followed the last dead letters of a key.
+    FloorsForgotten,
+    /// A search of the source finds only the first record of each key.
+    LaterRecordsNotScanned,
+    /// A new owner does not know the last dead letters of the keys, so all count as overtaken.
+    TailsForgotten,
+    /// A replay lacks the place of its dead letter, so a rejected record overtakes it.
+    PlaceNotReplayed,
+    /// A job does not say that it also sends the later records of a key.
+    JobNotDeclared,
+    /// A key gets an entry for a record that has succeeded.
+    SuccessStored,
+    /// Under `key`, a retry holds up its whole partition.
+    SourceWaitsForRetries,
 }
 
 impl Bug {
@@ -403,7 +419,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 38] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 46] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -442,6 +458,14 @@ impl Bug {
         (Self::TopicsMerged(Burst::Hanging), "isolation"),
         (Self::StopsForgotten, "R9"),
         (Self::UnlistedStateSucceeds, "job end"),
+        (Self::ReplaysForced, "R5"),
+        (Self::FloorsForgotten, "R5"),
+        (Self::LaterRecordsNotScanned, "R5"),
+        (Self::TailsForgotten, "R1"),
+        (Self::PlaceNotReplayed, "R1"),
+        (Self::JobNotDeclared, "R1"),
+        (Self::SuccessStored, "R1"),
+        (Self::SourceWaitsForRetries, "isolation"),
     ];
 
     /// The first seed of the range that can reveal the bug.

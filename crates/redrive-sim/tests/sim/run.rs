@@ -259,6 +259,7 @@ pub(crate) fn drive(world: &mut World) -> Result<(), End> {
         check_result(world)?;
     }
     as_end(world.checker.check_superseded(&world.cluster))?;
+    as_end(world.checker.check_healthy_keys(&world.cluster))?;
     if world.plan.is_calm() {
         return Ok(());
     }

@@ -13,6 +13,7 @@ use redrive_engine::Input;
 use super::cluster::log::Isolation;
 use super::cluster::{Topic, TopicPartition};
 use super::coverage::Situation;
+use super::planted_bugs::Bug;
 use super::world::{WorkerStep, World};
 
 pub(crate) use redrive_sim::runtime_inputs::{FIRST_SEED, Notice};
@@ -177,10 +178,14 @@ impl World {
         let start = self.cluster.log(place).start();
         let Range { start: from, end } = scan.offsets.clone();
         scan.is_truncated = from.0 < start;
-        let records = self
-            .cluster
-            .read(place, from.0.max(start), usize::MAX, Isolation::Committed);
-        for record in records.iter().take_while(|record| record.offset < end) {
+        let mut records =
+            self.cluster
+                .read(place, from.0.max(start), usize::MAX, Isolation::Committed);
+        records.retain(|record| record.offset < end);
+        if self.bug == Some(Bug::LaterRecordsNotScanned) {
+            records.reverse();
+        }
+        for record in &records {
             scan.take(&self.plan.policy, record);
         }
         let wait = self.delay(1, 1_000);

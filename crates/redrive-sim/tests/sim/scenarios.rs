@@ -93,6 +93,7 @@ fn empty_plan(policy: Policy, seed: u64, workers: usize, partitions: i32) -> Pla
         swarm: Some(Swarm {
             is_calm: true,
             failing: 0,
+            doomed: 0,
             forgets: policy.order.forget_after.is_some(),
             tenants: None,
             actions: Vec::new(),

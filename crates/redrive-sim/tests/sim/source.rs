@@ -188,16 +188,7 @@ pub(crate) fn answer(
         limit
     };
     if plan.is_calm() {
-        let record = (
-            &delivery.envelope.foreign[..],
-            delivery.envelope.origin_timestamp,
-        );
-        let takes = Duration::from_millis(5 + temper(plan.seed, source, 6) % 60);
-        return match planned_failure(plan, source, record, delivery.attempt) {
-            Some((Cause::TimedOut, _)) => (failed(Cause::TimedOut, None), timeout),
-            Some((cause, retry_after)) => (failed(cause, retry_after), takes),
-            None => (done(plan, source, delivery), takes),
-        };
+        return calm_answer(plan, delivery, timeout);
     }
     let key = delivery.envelope.key.as_ref();
     let quick = if let Some(slow) = &plan.out_of_order
@@ -229,6 +220,10 @@ pub(crate) fn answer(
             quick
         };
         return (failed(outage.cause.clone(), outage.retry_after), takes);
+    }
+    if let Some(cause) = doom(plan, source, now).filter(|_| delivery.envelope.life.replay.is_none())
+    {
+        return (failed(cause, None), quick);
     }
     if !may_fail(plan, temper(plan.seed, source, 7)) {
         return (done(plan, source, delivery), quick);
@@ -281,6 +276,30 @@ pub(crate) fn answer(
         _ => done(plan, source, delivery),
     };
     (outcome, quick)
+}
+
+fn calm_answer(plan: &Plan, delivery: &Delivery, timeout: Duration) -> (Outcome, Duration) {
+    let source = RecordOrigin::of(&delivery.envelope);
+    let record = (
+        &delivery.envelope.foreign[..],
+        delivery.envelope.origin_timestamp,
+    );
+    let takes = Duration::from_millis(5 + temper(plan.seed, source, 6) % 60);
+    match planned_failure(plan, source, record, delivery.attempt) {
+        Some((Cause::TimedOut, _)) => (failed(Cause::TimedOut, None), timeout),
+        Some((cause, retry_after)) => (failed(cause, retry_after), takes),
+        None => (done(plan, source, delivery), takes),
+    }
+}
+
+/// How every call of a record fails until it is replayed: most are rejected, and some may take effect.
+fn doom(plan: &Plan, source: RecordOrigin, now: Duration) -> Option<Cause> {
+    let draw = temper(plan.seed, source, 8);
+    (draw % 100 < plan.swarm.as_ref()?.doomed).then(|| match (draw >> 32) % 5 {
+        // Behind an open circuit breaker it uses no attempt, so it must also end with time.
+        0 if now < plan.faults_end => Cause::Cut,
+        _ => Cause::status(422),
+    })
 }
 
 fn may_fail(plan: &Plan, draw: u64) -> bool {

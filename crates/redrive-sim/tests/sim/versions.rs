@@ -20,26 +20,26 @@ use super::world::World;
 
 pub(crate) use redrive_sim::versions::{FIRST_OFFSET_SEED, VERSION, rules};
 
-/// The order key of a record, if it has one. With `sources`, it begins with the topic.
+/// The order key of a record, if it has one that is not empty. With `sources`, it begins with the topic.
 pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>> {
     // A record that another producer has written to a tier has that tier as its source topic.
     let of_copy = || {
         let topic = lineage::text(&record.headers, "redrive-origin-topic");
         topic.filter(|_| lineage::text(&record.headers, "redrive-input") == Some("unknown"))
     };
-    if let Some(topic) = lineage::source_topic(&record.headers).or_else(of_copy) {
-        let partition = lineage::text(&record.headers, "redrive-origin-partition");
-        let key = match order.key {
-            OrderKey::Partition => partition?.as_bytes(),
-            OrderKey::Record => record.key.as_deref()?,
-            OrderKey::Value(_) => value_keys::key_in(record)?,
-        };
-        return Some([topic.as_bytes(), b"/", key].concat());
-    }
-    match order.key {
-        OrderKey::Record => record.key.as_ref().map(|key| key.to_vec()),
-        OrderKey::Partition => Some(Vec::new()),
-        OrderKey::Value(_) => value_keys::key_in(record).map(<[u8]>::to_vec),
+    let topic = lineage::source_topic(&record.headers).or_else(of_copy);
+    let key = match order.key {
+        OrderKey::Partition if topic.is_none() => return Some(Vec::new()),
+        OrderKey::Partition => {
+            lineage::text(&record.headers, "redrive-origin-partition")?.as_bytes()
+        }
+        OrderKey::Record => record.key.as_deref()?,
+        OrderKey::Value(_) => value_keys::key_in(record)?,
+    };
+    match topic {
+        _ if key.is_empty() => None,
+        Some(topic) => Some([topic.as_bytes(), b"/", key].concat()),
+        None => Some(key.to_vec()),
     }
 }
 

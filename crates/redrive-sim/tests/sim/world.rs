@@ -63,7 +63,7 @@ pub(crate) enum Step {
     CheckChange,
     Request(TopicPartition, Box<Record>),
     Operate(OperatorTarget),
-    /// An operator attends to the dead letter at this offset, which has stopped its key.
+    /// An operator attends to the dead letter at this offset, which has stopped its key or is overtaken.
     Resolve(TopicPartition, i64),
     ForeignEnds(TxnNumber, TxnEnd),
     Marker(TxnNumber, TopicPartition),

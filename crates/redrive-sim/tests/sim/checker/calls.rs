@@ -68,7 +68,7 @@ pub(super) enum HandlerResponse {
     Pending,
 }
 
-fn key_of(process: Process, id: DeliveryId) -> CallKey {
+pub(super) fn key_of(process: Process, id: DeliveryId) -> CallKey {
     (process, id.partition.0, id.lane, id.offset.0, id.epoch)
 }
 
@@ -385,6 +385,7 @@ impl Checker {
                 key_of(process, id),
             );
         }
+        self.note_inquiry(root, finding);
         let answer = match finding {
             VerifyResult::Applied(_) => HandlerResponse::Done,
             VerifyResult::NotApplied => return,
@@ -398,6 +399,7 @@ impl Checker {
             .failed
             .extend((answer != HandlerResponse::Done).then_some(root));
         self.calls.entry(key_of(process, id)).or_default().answer = Some(answer);
+        self.note_request(process, id, root);
     }
 
     pub(crate) fn handler_ends(&mut self, process: Process, id: DeliveryId) {

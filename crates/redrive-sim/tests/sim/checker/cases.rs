@@ -18,7 +18,7 @@ use super::super::coverage::Situation;
 use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::Pass;
-use super::super::swarm::actions::RESEND;
+use super::super::replays::RESEND;
 use super::copies::Consumed;
 use super::withdrawn::is_cancelled;
 use super::{Checker, Ownership, State, broken};
@@ -44,6 +44,13 @@ pub(super) struct Cases {
 }
 
 impl Cases {
+    /// An overtaken replay has reserved its case without a step.
+    pub(super) fn note_overtaken(&mut self, cluster: &Cluster, copy: &Stored, partition: i32) {
+        let replays = cluster.log(TopicPartition::lane(Lane::Replay, partition));
+        let case = replay_of(copy).map(|(_, id)| (id, replays.end()));
+        self.taken_until.extend(case);
+    }
+
     /// Notes all dead letters of a transaction at once, because they are not judged in the order of
     /// their case numbers.
     pub(super) fn note_dead_letters(&mut self, cluster: &Cluster, serial: TxnNumber) {
@@ -372,17 +379,19 @@ impl Checker {
             let is_first = stored.by.is_none();
             let (result, state) = match self.histories[&record.source].state {
                 State::Emitted => (ReplayResult::Recovered, case::State::Recovered),
+                State::Dropped if self.policy.order.stops_overtaken_replays() => {
+                    (ReplayResult::Overtaken, case::State::Open)
+                }
                 State::Dropped => (ReplayResult::Duplicate, case::State::Duplicate),
                 State::Dead => (ReplayResult::Failed, case::State::Failed),
                 State::Waiting(..) if is_first => (ReplayResult::Waiting, case::State::Replaying),
                 State::Waiting(..) | State::Unread | State::Deferred => continue,
             };
-            steps.push((
-                id.clone(),
-                "replay".to_owned(),
-                state,
-                Some(replay.to_string()),
-            ));
+            // An overtaken replay gives its case back, if it has taken it.
+            let owner = (state != case::State::Open).then(|| replay.to_string());
+            if owner.is_some() || !is_first {
+                steps.push((id.clone(), "replay".to_owned(), state, owner));
+            }
             results.push((replay, id.to_string(), result, is_first));
         }
         results
@@ -418,7 +427,7 @@ impl Checker {
                         self.policy.consumer.is_some() && before.state == case::State::Recovered;
                     is_free(before)
                         || (before.state == case::State::Replaying || is_returned)
-                            && before.replay() == case.replay()
+                            && (before.replay() == case.replay() || case.state == case::State::Open)
                 }
                 _ => false,
             };
@@ -459,7 +468,7 @@ fn resend_of(stored: &Stored) -> Option<ReplayId> {
     id.starts_with(RESEND).then(|| id.parse().expect("an id"))
 }
 
-fn receipts<'a>(
+pub(super) fn receipts<'a>(
     cluster: &'a Cluster,
     serial: TxnNumber,
     replay: &'a ReplayId,

@@ -13,7 +13,7 @@ use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::Pass;
-use super::super::operators::IGNORES_EXPIRY;
+use super::super::replays::IGNORES_EXPIRY;
 use super::calls::HandlerResponse;
 use super::jobs::is_open_job;
 use super::{Checker, CommitAuthor, broken};

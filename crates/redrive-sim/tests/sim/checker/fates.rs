@@ -101,8 +101,10 @@ impl Checker {
         self.parked_in_order(cluster, serial)?;
         self.notes(cluster, serial)?;
         self.check_backlogs(cluster, serial)?;
+        self.check_overtaken(cluster, serial, &consumed)?;
         self.check_case_writes(cluster, serial, &consumed)?;
         self.check_stops(cluster, serial)?;
+        self.note_key_state(cluster, serial);
         if self.skips_scans {
             return Ok(());
         }

@@ -239,7 +239,7 @@ impl Checker {
     }
 
     /// Whether the handler will get a record again that it has applied.
-    fn is_handled_again(&self, cluster: &Cluster, newer: RecordOrigin) -> bool {
+    pub(super) fn is_handled_again(&self, cluster: &Cluster, newer: RecordOrigin) -> bool {
         match self.histories[&newer].state {
             State::Unread | State::Deferred => true,
             // A record whose call was not committed may be cancelled, or be given up. Its

@@ -25,6 +25,7 @@ impl Checker {
             self.take_counts(cluster, serial)?;
         }
         self.inherit_versions(cluster, serial)?;
+        self.inherit_troubled_keys(cluster, serial);
         for partition in 0..plan.partitions {
             let place = TopicPartition::lane(Lane::Source, partition);
             for (offset, stored) in cluster.log(place).data(0, i64::MAX) {

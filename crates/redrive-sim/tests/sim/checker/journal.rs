@@ -54,6 +54,7 @@ impl Checker {
     }
 
     pub(super) fn note_ending(&mut self, root: RecordOrigin, fate: Fate, by: Option<Ownership>) {
+        self.blocked_keys.note_ending(root);
         self.journal.endings.push(Ending {
             root,
             pass: self.histories[&root].pass,

@@ -33,6 +33,14 @@ pub(super) struct StrictOrder {
 }
 
 impl Checker {
+    /// Whether the dead letter of this record stops its key.
+    pub(super) fn stops_key(&self, key: &TaskKey, root: RecordOrigin) -> bool {
+        self.strict
+            .stops
+            .get(key)
+            .is_some_and(|(_, of)| *of == root)
+    }
+
     /// Checks an execution that will have this outcome.
     pub(crate) fn check_strict_call(
         &mut self,

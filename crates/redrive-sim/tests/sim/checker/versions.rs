@@ -655,7 +655,9 @@ impl Checker {
 
     /// Whether the handler's response allows a record to end without effect.
     pub(super) fn may_be_dropped(&self, record: &Consumed) -> bool {
-        self.policy.order.is_guarded() && record.answer.is_none()
+        let order = &self.policy.order;
+        // `check_overtaken` judges it.
+        (order.is_guarded() || order.stops_overtaken_replays()) && record.answer.is_none()
     }
 
     /// R7: a stale copy has the bytes of its source record and is marked as stale.

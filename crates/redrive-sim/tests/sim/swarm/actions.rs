@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
-use redrive_core::record::position::{Lane, Offset, Origin};
-use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::SOURCE_LANE;
 use redrive_engine::Input;
 
@@ -17,16 +15,11 @@ use crate::cluster::TopicPartition;
 use crate::cluster::log::Isolation;
 use crate::control_requests::asked;
 use crate::coverage::Situation;
-use crate::lineage::{self, RecordOrigin};
+use crate::lineage::RecordOrigin;
 use crate::offset_expiry::{OffsetChange, Shutdown};
-use crate::planted_bugs::Bug;
-use crate::slot::Slot;
 use crate::world::{Step, WorkerStep, World};
 
 pub(crate) use redrive_sim::swarm::actions::{Action, TRIES};
-
-/// The start of the id of every resend.
-pub(crate) const RESEND: &str = "resend-";
 
 impl World {
     pub(crate) fn perform(&mut self, action: Action) {
@@ -82,57 +75,6 @@ impl World {
                 self.ask(place.partition, Command::Cancel { lane, offset });
             }
         }
-    }
-
-    fn resend(&mut self, partition: i32) {
-        let place = TopicPartition::lane(Lane::Source, partition);
-        let from = self.cluster.log(place).start();
-        let mut records = self.cluster.read(place, from, 60, Isolation::Committed);
-        let root = |record: &Record| RecordOrigin::source(partition, record.offset.0);
-        records.retain(|record| self.checker.begin_resend(root(record)));
-        if self.bug == Some(Bug::ResendReversed) {
-            records.reverse();
-        }
-        for record in records {
-            self.dependency.forget(root(&record));
-            self.write_resent(partition, record);
-        }
-    }
-
-    /// Writes a copy of a source record to the replay lane.
-    pub(crate) fn write_resent(&mut self, partition: i32, record: Record) {
-        let root = RecordOrigin::source(partition, record.offset.0);
-        let (origin, timestamp) = root.in_source(&record);
-        let origin = Origin::read(&origin).expect("an origin");
-        let own = [
-            ("redrive-origin-topic", origin.topic.to_string()),
-            ("redrive-origin-partition", origin.partition.to_string()),
-            ("redrive-origin-offset", origin.offset.to_string()),
-            ("redrive-origin-timestamp", timestamp.to_string()),
-            (
-                "redrive-replay-id",
-                format!("{RESEND}{:x}", self.random.next()),
-            ),
-            ("redrive-replays", "1".to_owned()),
-        ];
-        let position = self
-            .sources
-            .as_ref()
-            .map(|_| ("redrive-input", root.to_string()));
-        let own = own.into_iter().chain(position).map(|(name, value)| Header {
-            name: HeaderName::from_static(name),
-            value: Some(Bytes::from(value)),
-        });
-        let copy = Record {
-            timestamp: Slot::new(0).wall(self.now),
-            headers: lineage::foreign(&record.headers)
-                .cloned()
-                .chain(own)
-                .collect(),
-            ..record
-        };
-        let replays = TopicPartition::lane(Lane::Replay, partition);
-        self.cluster.append_plain(replays, copy);
     }
 
     /// Cleans the log below the group's offset. A consumer that is behind that misses records too.

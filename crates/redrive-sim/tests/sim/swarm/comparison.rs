@@ -1,5 +1,5 @@
 //! Runs a calm plan again without each setting that only schedules work. The result must be the
-//! same, and tenants must not make a healthy key wait.
+//! same, and neither tenants nor the default order may make a healthy key wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::options::{BreakerCounts, CommitOrder};
-use redrive_core::config::policy::TombstoneVersion;
+use redrive_core::config::policy::{OrderMode, TombstoneVersion};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::outcome::Cause;
 use redrive_core::operator::control::{self, Command};
@@ -25,7 +25,7 @@ use crate::plan::Plan;
 use crate::planted_bugs::Bug;
 use crate::run::{Failure, Passed, drive_plan};
 use crate::source::planned_failure;
-use crate::versions::{rules, version_of};
+use crate::versions::{order_key, rules, version_of};
 
 /// How much later a healthy key may be with tenants than without.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(2);
@@ -42,10 +42,12 @@ enum Setting {
     Breaker,
     Memory,
     Workers,
+    /// It only schedules work if no record is replayed.
+    DefaultOrder,
 }
 
 impl Setting {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Tenants,
         Self::Rate,
         Self::Batches,
@@ -53,6 +55,7 @@ impl Setting {
         Self::Breaker,
         Self::Memory,
         Self::Workers,
+        Self::DefaultOrder,
     ];
 
     /// `None` if the plan does not have this setting.
@@ -78,6 +81,9 @@ impl Setting {
             }
             Self::Memory => plan.out_of_order.as_mut()?.memory_bytes.take().is_some(),
             Self::Workers => std::mem::replace(&mut plan.workers, 1) > 1,
+            Self::DefaultOrder => {
+                std::mem::replace(&mut policy.order.mode, OrderMode::None) == OrderMode::Key
+            }
         };
         had_it.then_some(plan)
     }
@@ -113,11 +119,16 @@ pub(crate) fn check(
         let first_arrival = plan.out_of_order.as_ref().map(|calls| calls.first_arrival);
         let is_settled =
             Some(passed.journal.last_opened.max(without.journal.last_opened)) < first_arrival;
-        if setting == Setting::Tenants
+        let situation = match setting {
+            Setting::Tenants => Some("isolation"),
+            Setting::DefaultOrder => Some("beside blocked keys"),
+            _ => None,
+        };
+        if let Some(situation) = situation
             && !Exemption::RunsNotComparable.covers(!is_settled)
             && !Exemption::Saturated.covers(!is_below_saturation(plan) || !has_job_slots(plan))
         {
-            passed.reached.insert(Situation::Swarm("isolation"));
+            passed.reached.insert(Situation::Swarm(situation));
             checked =
                 checked.and_then(|()| check_isolation(plan, &passed.journal, &without.journal));
         }
@@ -375,7 +386,12 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         plan.policy.order.is_strict() && endings.any(|ending| matches!(ending.fate, Fate::Dead(_)))
     };
 
-    for line in with.lines(&plan.policy.order) {
+    // A record without a key waits for no other.
+    let order = &plan.policy.order;
+    let keyless = with.records.iter();
+    let keyless = keyless.filter(|(_, record)| order_key(order, record).is_none());
+    let keyless = keyless.map(|(root, record)| vec![(*root, record)]);
+    for line in with.lines(order).chain(keyless) {
         let is_troubled = line
             .iter()
             .any(|(_, record)| troubled.contains(&tenant_in(&record.headers)));
@@ -498,8 +514,9 @@ fn overflows_behind_gap(
 
 /// The tenants that are limited, paused or failing.
 fn troubled_tenants(plan: &Plan, journal: &Journal) -> BTreeSet<Tenant> {
-    let limits = plan.policy.tenants.as_ref().unwrap();
-    let tenants = plan.tenants().unwrap();
+    let Some((limits, tenants)) = plan.policy.tenants.as_ref().zip(plan.tenants()) else {
+        return BTreeSet::new();
+    };
     let all = journal
         .records
         .values()

@@ -6,9 +6,11 @@ use std::fs::{self, File};
 use std::ops::Range;
 use std::path::Path;
 
+use redrive_core::config::policy::OrderMode;
+
 use super::{FIRST_SEED, completeness};
 use crate::coverage::Situation;
-
+use crate::plan::Plan;
 use crate::planted_bugs::Bug;
 use crate::run::{Totals, run, run_all};
 use crate::suite::{assert_reached, selected};
@@ -16,7 +18,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 57] = [
+const SITUATIONS: [&str; 67] = [
     "polls counted",
     "count restarted",
     "job without a location",
@@ -64,6 +66,16 @@ const SITUATIONS: [&str; 57] = [
     "job found again",
     "max-open reached",
     "key stopped",
+    "handled without a key",
+    "beside blocked keys",
+    "edited",
+    "replay clear",
+    "replay before a rejected record",
+    "sent anyway",
+    "sent with later records",
+    "replay overtaken",
+    "resend overtaken",
+    "overtaken while it waited",
     "held by reference",
     "stopped at a moved key",
     "stopped by a late producer",
@@ -84,6 +96,16 @@ fn every_check_holds_for_any_subset_of_settings() {
     let totals = run_seeds(selected(1).unwrap_or(0..IN_GATE));
     let expected = SITUATIONS.map(Situation::Swarm).into_iter();
     assert_reached(&[&totals], expected.chain(completeness::expected()));
+}
+
+#[test]
+fn most_seeds_have_the_default_order_and_some_have_none() {
+    let count = |mode: OrderMode| {
+        let plans = (FIRST_SEED..FIRST_SEED + SEEDS).map(Plan::new);
+        plans.filter(|plan| plan.policy.order.mode == mode).count() as u64
+    };
+    assert!(count(OrderMode::default()) > SEEDS / 2);
+    assert!(count(OrderMode::None) > SEEDS / 30);
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::cluster::{Topic, TopicPartition};
 use crate::lineage::{self, RecordOrigin};
 use crate::model::Fate;
 use crate::plan::{Fault, MicroStep, WorkerFault};
+use crate::replays::Consent;
 use crate::scenarios::{
     MAX_SCANNED_RECORDS, SECOND, check_end, compile, empty_plan, journal, latency_seed, record,
     run_until, source, start,
@@ -72,7 +73,11 @@ impl Run {
                     unwritten -= 1;
                     let produced = &plan.records[number];
                     if (plan.is_resent)(produced) {
-                        world.write_resent(produced.partition, originals.next().unwrap());
+                        let consent = match world.plan.policy.order.stops_overtaken_replays() {
+                            true => Consent::Forced,
+                            false => Consent::None,
+                        };
+                        world.write_resent(produced.partition, originals.next().unwrap(), consent);
                     } else {
                         let record = record_of(&world, number, produced);
                         world.write_source(source(produced.partition), record);

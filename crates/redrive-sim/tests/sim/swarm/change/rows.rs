@@ -65,7 +65,11 @@ impl Rows {
         } else {
             version
         };
-        if let Some(key) = envelope.key.clone().filter(|_| takes_effect) {
+        if let Some(key) = envelope
+            .key
+            .clone()
+            .filter(|key| takes_effect && !key.is_empty())
+        {
             let write = Write { root, age, version };
             self.writes.entry(key).or_default().push(write);
         }

@@ -16,7 +16,7 @@ use crate::coverage::Situation;
 use crate::exemption::Exemption;
 use crate::lineage::{self, RecordOrigin, STAMP};
 use crate::model::{Fate, Finding, found};
-use crate::swarm::actions::RESEND;
+use crate::replays::RESEND;
 use crate::world::World;
 
 impl World {
