@@ -169,6 +169,11 @@ impl CaseWriter<'_> {
             && case
                 .as_ref()
                 .is_some_and(|case| case.state == State::Failed);
+        // An operator who reads the receipt may send the record anyway before this commit's result
+        // arrives. That replay must wait until the case is no longer reserved.
+        if result == ReplayResult::Overtaken {
+            self.staged.cases.extend(id.clone().zip(case.clone()));
+        }
         if let Some((id, state)) = id.zip(state)
             && !has_ended
         {

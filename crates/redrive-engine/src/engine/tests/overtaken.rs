@@ -129,6 +129,19 @@ fn a_replay_after_a_later_success_leaves_its_case_open_unless_it_is_forced() {
 }
 
 #[test]
+fn a_forced_replay_is_called_although_it_arrives_before_the_commit_of_an_overtaken_one_has_a_result()
+ {
+    let mut scene = Scene::new();
+    scene.sends(fails(Class::Permanent));
+    scene.sends(done());
+    scene.submit(copy_of(&scene.task.letters[0], "r", &[]), &[]);
+    scene.task.worker.wait(1_000);
+    assert_eq!(scene.task.worker.transactions.len(), 1);
+    assert_eq!(scene.replay(0, &[("forced", "true")]), [0]);
+    assert_eq!(scene.results(), ["overtaken", "recovered"]);
+}
+
+#[test]
 fn a_later_record_that_was_rejected_overtakes_nothing_until_its_replay_succeeds() {
     let mut scene = Scene::new();
     for _ in 0..3 {
