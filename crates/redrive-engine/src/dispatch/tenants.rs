@@ -520,11 +520,15 @@ impl Tenants {
     }
 
     /// Forgets idle tenants, and takes out the records that have waited too long and `can_evict`.
+    ///
+    /// A record that `is_verified` stays for the next token. It would be verified again when it is
+    /// loaded, and so lose every token of a stopped tenant to a verification.
     pub(super) fn sweep(
         &mut self,
         capacity: Capacity,
         now: Monotonic,
         can_evict: impl Fn(DeliveryId) -> bool,
+        is_verified: impl Fn(DeliveryId) -> bool,
     ) -> Vec<DeliveryId> {
         let count = self.active.len();
         self.active.retain(|_, activity| {
@@ -554,6 +558,7 @@ impl Tenants {
         for (tenant, keeps_rank) in behind {
             self.update(&tenant, now, |activity| {
                 let is_stopped = activity.is_stopped(now);
+                let has_resumed = activity.resumes_at() <= now;
                 for share in Share::ALL {
                     // One retry or replay stays, or a backlog would take every token before it.
                     // A tenant with no waiting record would lose its rank to those that came later.
@@ -564,7 +569,7 @@ impl Tenants {
                                 Lane::Source | Lane::Control | Lane::Tier(_) | Lane::Replay => {
                                     now.since(*since) >= MAX_WAIT
                                 }
-                                Lane::Held => is_stopped,
+                                Lane::Held => is_stopped && !(has_resumed && is_verified(*id)),
                             }
                             && can_evict(*id);
                         if leaves {

@@ -546,8 +546,13 @@ impl Turns {
                 let task = tasks.get(id.partition);
                 task.is_some_and(|task| can_leave(task, id, cx))
             };
+            let is_verified = |id: DeliveryId| {
+                let pending = tasks.get(id.partition).and_then(|task| task.waiting(id));
+                let verification = pending.and_then(|pending| pending.verification.as_ref());
+                verification.is_some_and(|verification| verification.not_applied)
+            };
             self.evicted
-                .extend(tenants.sweep(capacity, cx.now.mono, can_evict));
+                .extend(tenants.sweep(capacity, cx.now.mono, can_evict, is_verified));
         }
         for task in tasks.iter_mut() {
             let backlogged = task.deferral.backlogged_topics(cx.policy, cx.memory);

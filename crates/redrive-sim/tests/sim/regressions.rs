@@ -327,4 +327,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     2_000_007_385,
     // The checker of torn commits did not expect a retry to be stale after a later record was verified.
     2_000_007_919,
+    // A verification took each token of a stopped tenant, and its record was deferred before the next.
+    5_000_000_124,
 ];

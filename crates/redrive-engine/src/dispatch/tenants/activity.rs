@@ -274,7 +274,7 @@ impl Activity {
         }
     }
 
-    fn resumes_at(&self) -> Monotonic {
+    pub(super) fn resumes_at(&self) -> Monotonic {
         self.retry_at.max(self.scheduled_at.unwrap_or_default())
     }
 
