@@ -181,7 +181,8 @@ fn may_crash_handler(pending: &ActiveDelivery, policy: &Policy) -> bool {
         || pending.envelope.life.attempt.saturating_add(1) >= policy.schedule.most_attempts();
     // Cut probes of an outage use no attempt, and make no record a candidate.
     match cut_count(pending).min(pending.envelope.life.attempt.into()) {
-        0 => false,
+        // The broker has refused its copy with the history. Each cut would count as its first.
+        0 => pending.envelope.life.history.is_empty() && is_last(),
         1 => is_last(),
         _ => true,
     }

@@ -128,6 +128,26 @@ fn records_that_are_always_cut_are_exhausted_although_no_call_succeeds() {
 }
 
 #[test]
+fn a_cut_retry_without_its_history_gets_no_extra_attempt() {
+    let mut first = counting_outages(&[1]);
+    first.answers(failing(Cause::Cut));
+    first.send(1);
+    first.run(100);
+    let mut retry = record(0, "0");
+    retry.headers = first.to(Target::Tier(TierIndex(0)))[0].headers.to_vec();
+    retry
+        .headers
+        .retain(|header| header.name.as_str() != "redrive-history");
+
+    let mut deployment = counting_outages(&[1]);
+    deployment.answers(failing(Cause::Cut));
+    deployment.append(Partition(0), Lane::Tier(TierIndex(0)), retry);
+    deployment.run(20_000);
+    assert_eq!(deployment.calls.len(), 1);
+    assert_eq!(deployment.to(Target::DeadLetter).len(), 1);
+}
+
+#[test]
 fn records_that_make_the_handler_close_the_connection_do_not_hold_up_those_behind_them() {
     let mut deployment = counting_outages(&[60]);
     deployment.handler = Box::new(|delivery| {
