@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
-use crate::dlq::key_heads::KeyHeads;
+use crate::dlq::key_heads::{self, Head, KeyHeads};
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::job::JobStore;
 use crate::dlq::select::{CaseReader, FoundCase};
@@ -20,6 +20,7 @@ use redrive_core::record::headers::name;
 use redrive_core::record::history::{Entry, History};
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redaction};
+use redrive_core::state::Stop;
 use redrive_core::time::Timestamp;
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -94,16 +95,16 @@ impl CaseReader<'_> {
                 "no dead letter of case `{id}` matches the filter\nhint: redrive dlq ls '{id}'"
             )));
         }
-        let heads = if self.is_own() {
-            KeyHeads::read(self.client)?
+        let stops = if self.is_own() {
+            key_heads::stops(self.client)?
         } else {
-            KeyHeads::default()
+            Vec::new()
         };
-        let stop = heads.stops().find(|(task, id, _)| {
-            ids.contains(id) && letter.iter().all(|letter| letter.task == *task)
+        let stop = stops.iter().find(|(task, stop)| {
+            ids.contains(&stop.case) && letter.iter().all(|letter| letter.task == *task)
         });
         // A stop outlives the dead letter and the steps of its case.
-        let forgotten = stop.map(|(_, id, since)| (id, Case::open(since, since)));
+        let forgotten = stop.map(|(_, stop)| (&stop.case, Case::open(stop.since, stop.since)));
         let last = steps
             .iter()
             .rev()
@@ -159,13 +160,22 @@ impl CaseReader<'_> {
             claim_version: case.version,
             applied_version: applied.map(|(_, entry)| entry.version.0),
             attempted_version: attempted.map(|version| version.0),
-            held_behind: stop.and_then(|(task, id, _)| heads.held_behind_case(task, id)),
+            held_behind: self.held_behind(stop)?,
             letter: line,
             team: policy.owner.clone(),
             runbook: policy.runbook.clone(),
             allows_edit: policy.allow_edit,
             timeline,
         })
+    }
+
+    fn held_behind(&self, stop: Option<&(Partition, Stop)>) -> Result<Option<usize>, DlqError> {
+        let Some((task, stop)) = stop else {
+            return Ok(None);
+        };
+        let head = Head::Case(*task, stop.case.clone());
+        let heads = KeyHeads::behind(self.client, &[head.clone()].into())?;
+        Ok(heads.backlog(&head).map(|backlog| backlog.records))
     }
 
     /// `first`, and then the failures of the dead letter and the steps, by time.

@@ -11,17 +11,13 @@ use crate::keys::collect::{self, KeySelection, StateCollector};
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Origin, Partition};
-use redrive_core::state::StateEntry;
 use redrive_core::state::deferred::KeyDigest;
-use redrive_core::time::Timestamp;
+use redrive_core::state::{StateEntry, Stop};
 use redrive_kafka::operator::state_log::StateRecord;
 
 #[derive(Debug, Default)]
 pub(crate) struct KeyHeads {
-    /// When the key of each case stopped, and its backlog.
-    stops: BTreeMap<(Partition, CaseId), (Timestamp, Backlog)>,
-    /// The backlog behind each record that waits in a tier.
-    retries: BTreeMap<(Partition, Origin), Backlog>,
+    backlogs: BTreeMap<Head, Backlog>,
 }
 
 /// The records that wait behind the head of a key.
@@ -51,15 +47,6 @@ impl Head {
 }
 
 impl KeyHeads {
-    /// Reads all keys if the order is `strict`. A backlog counts only held records.
-    pub(crate) fn read(client: &PipelineClient) -> Result<Self, DlqError> {
-        let mut state = StateCollector::new(KeySelection::Held);
-        if client.pipeline.policy.order.is_strict() {
-            read_state(client, |logged| state.take(logged))?;
-        }
-        Ok(Self::of(state))
-    }
-
     /// Reads the keys that wait for these heads. A backlog also counts the deferred records of its key.
     ///
     /// The state topic is read twice, so that the memory does not grow with the other blocked keys.
@@ -95,23 +82,9 @@ impl KeyHeads {
         Ok(heads)
     }
 
-    /// The cases that have stopped keys, each with its task and the time of the stop.
-    pub(crate) fn stops(&self) -> impl Iterator<Item = (Partition, &CaseId, Timestamp)> {
-        let stops = self.stops.iter();
-        stops.map(|((task, case), (since, _))| (*task, case, *since))
-    }
-
-    /// `None` unless the case has stopped a key.
-    pub(crate) fn held_behind_case(&self, task: Partition, case: &CaseId) -> Option<usize> {
-        Some(self.backlog(&Head::Case(task, case.clone()))?.records)
-    }
-
     /// `None` unless a key waits for this record.
     pub(crate) fn backlog(&self, head: &Head) -> Option<&Backlog> {
-        match head {
-            Head::Case(task, case) => Some(&self.stops.get(&(*task, case.clone()))?.1),
-            Head::Retry(task, position) => self.retries.get(&(*task, position.clone())),
-        }
+        self.backlogs.get(head)
     }
 
     fn of(state: StateCollector) -> Self {
@@ -122,10 +95,12 @@ impl KeyHeads {
                 records: key.held.len(),
             };
             for retry in key.blockers.waiting {
-                heads.retries.insert((task, retry.origin), backlog.clone());
+                heads
+                    .backlogs
+                    .insert(Head::Retry(task, retry.origin), backlog.clone());
             }
             if let Some(stop) = key.stop {
-                heads.stops.insert((task, stop.case), (stop.since, backlog));
+                heads.backlogs.insert(Head::Case(task, stop.case), backlog);
             }
         }
         heads
@@ -133,13 +108,9 @@ impl KeyHeads {
 
     /// Takes the task and the key of each deferred source record.
     fn add_deferred(&mut self, records: impl Iterator<Item = (Partition, KeyDigest)>) {
-        let stops = self.stops.iter_mut();
-        let stops = stops.map(|((task, _), (_, backlog))| (*task, backlog));
-        let retries = self.retries.iter_mut();
-        let retries = retries.map(|((task, _), backlog)| (*task, backlog));
         let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (task, backlog) in stops.chain(retries) {
-            let key = (task, KeyDigest::of(&backlog.key));
+        for (Head::Case(task, _) | Head::Retry(task, _), backlog) in &mut self.backlogs {
+            let key = (*task, KeyDigest::of(&backlog.key));
             by_key.entry(key).or_default().push(backlog);
         }
         for key in records {
@@ -148,6 +119,26 @@ impl KeyHeads {
             }
         }
     }
+}
+
+/// The stops of all keys, each with its task. Empty unless the order is `strict`.
+pub(crate) fn stops(client: &PipelineClient) -> Result<Vec<(Partition, Stop)>, DlqError> {
+    let mut stops = BTreeMap::new();
+    if client.pipeline.policy.order.is_strict() {
+        read_state(client, |logged| {
+            if let Ok(StateEntry::Stop { key, stop }) = StateEntry::read(logged.key, logged.value) {
+                let key = (logged.partition, key.to_vec());
+                match stop {
+                    Some(stop) => stops.insert(key, stop),
+                    None => stops.remove(&key),
+                };
+            }
+        })?;
+    }
+    Ok(stops
+        .into_iter()
+        .map(|((task, _), stop)| (task, stop))
+        .collect())
 }
 
 fn read_state(
@@ -188,6 +179,7 @@ fn key_behind<'a>(logged: &StateRecord<'a>, wanted: &BTreeSet<Head>) -> Option<&
 mod tests {
     use redrive_core::record::Record;
     use redrive_core::record::position::{Offset, TopicName};
+    use redrive_core::time::Timestamp;
 
     use super::*;
     use crate::keys::fixture::{AT, Log};
@@ -206,7 +198,8 @@ mod tests {
             .held(3, "b", 0, 0)
             .stopped(3, "a", "orders/3/1#2");
         let held = |task, case: &str| {
-            heads(&log).held_behind_case(Partition(task), &case.parse().unwrap())
+            let head = Head::Case(Partition(task), case.parse().unwrap());
+            heads(&log).backlog(&head).map(|backlog| backlog.records)
         };
         assert_eq!(held(3, "orders/3/1#2"), Some(1));
         assert_eq!(

@@ -7,10 +7,11 @@ use std::ops::ControlFlow;
 
 use super::CaseReader;
 use crate::dlq::filter::Filter;
-use crate::dlq::key_heads::KeyHeads;
+use crate::dlq::key_heads;
 use crate::error::DlqError;
 use redrive_core::operator::case::{Case, CaseId};
 use redrive_core::record::position::Partition;
+use redrive_core::state::Stop;
 
 /// The matching cases that are unfinished, with their tasks. One that the cases topic has lost too is
 /// open with claim version 1, as it is for its worker.
@@ -24,9 +25,9 @@ pub(in crate::dlq) fn without_letter(
     }
     let topic = &client.pipeline.dead_letter.name;
     let mut cases = BTreeMap::new();
-    for (task, id, since) in KeyHeads::read(client)?.stops() {
-        if filter.matches_id_and_time(id, since) {
-            cases.insert((task, id.clone()), Case::open(since, since));
+    for (task, Stop { case: id, since }) in key_heads::stops(client)? {
+        if filter.matches_id_and_time(&id, since) {
+            cases.insert((task, id), Case::open(since, since));
         }
     }
     // These are fetched after the stops, so that they cover the dead letter of each.
