@@ -263,6 +263,12 @@ impl Deferral {
         !self.keys.is_empty()
     }
 
+    /// Like [`Self::count_of_key`], without the retries at the front.
+    pub(crate) fn count_behind_retries(&self, key: &[u8]) -> u64 {
+        self.keys
+            .count_from(KeyDigest::of(key), Section::Source.start())
+    }
+
     /// Whether such a record is in this section.
     pub(crate) fn has_key_in(&self, key: &[u8], section: Section) -> bool {
         let end = match section {

@@ -298,7 +298,7 @@ impl Dispatcher {
     }
 
     pub(crate) fn restore_failing_keys(&mut self, task: &Task, failing: FailedRetries) {
-        party::count_restored(&mut self.counts.parties, failing, &task.order);
+        party::count_restored(&mut self.counts.parties, failing, task);
     }
 
     pub(crate) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {

@@ -7,6 +7,7 @@ use redrive_core::config::options::CommitOrder;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TierIndex};
+use redrive_core::state::guard::KeyHash;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Part;
 
@@ -200,6 +201,18 @@ impl Task {
         let full = lane == Lane::Source && self.is_at_held_limit();
         let has_cases = lane != Lane::Replay || self.control.cases().is_some();
         self.is_running() && self.wind_down.is_none() && unblocked && allowed && !full && has_cases
+    }
+
+    /// The records that are held behind a key, and those that are deferred behind its retry.
+    pub(crate) fn waiting_behind(&self, key: KeyHash) -> usize {
+        let store = self.order.store.as_deref();
+        let Some(state) = store.and_then(|store| store.held.get(key)) else {
+            return 0;
+        };
+        let name = state.name_while_retrying();
+        let deferred = name.map_or(0, |name| self.deferral.count_behind_retries(name));
+        let deferred = usize::try_from(deferred).unwrap_or(usize::MAX);
+        state.records.len().saturating_add(deferred)
     }
 
     /// Whether the source is paused at the limit of held records. The holes that an earlier owner has

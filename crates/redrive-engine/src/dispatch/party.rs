@@ -8,7 +8,7 @@ use redrive_core::worker::party::{ExampleFailure, Party, PartyCounts};
 
 use super::destination::Destinations;
 use crate::delivery::ActiveDelivery;
-use crate::state::ordering::KeyOrder;
+use crate::task::Task;
 
 /// For each task. A worker follows only some keys, and may get many tasks at once.
 const RESTORED_KEYS: usize = 8;
@@ -31,11 +31,11 @@ pub(super) fn parties_of(
     [server, topic, tenant].into_iter().flatten()
 }
 
-/// Counts the failures that earlier owners have stored for the keys that hold records.
-pub(super) fn count_restored(counts: &mut PartyCounts, failing: FailedRetries, keys: &KeyOrder) {
+/// Counts the failures that earlier owners have stored for the keys that records wait behind.
+pub(super) fn count_restored(counts: &mut PartyCounts, failing: FailedRetries, task: &Task) {
     let blocking = failing
         .worst_first()
-        .filter(|(key, _)| keys.held_behind(*key) > 0);
+        .filter(|(key, _)| task.waiting_behind(*key) > 0);
     for (key, failure) in blocking.take(RESTORED_KEYS) {
         counts.add_key_failure(key, failure);
     }

@@ -104,10 +104,10 @@ impl Engine {
         }
     }
 
-    /// The number of records that are held behind a key.
+    /// The number of records that are held or deferred behind a key.
     pub fn held_behind(&self, key: KeyHash) -> usize {
         let tasks = self.assignment.tasks.iter();
-        tasks.map(|task| task.order.held_behind(key)).sum()
+        tasks.map(|task| task.waiting_behind(key)).sum()
     }
 
     pub(crate) fn worker_status(&self, now: Now) -> WorkerStatus {

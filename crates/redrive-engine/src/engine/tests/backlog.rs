@@ -158,6 +158,13 @@ fn overfull() -> GuardFixture {
 }
 
 #[test]
+fn the_backlog_that_a_worker_reports_for_a_retry_includes_the_deferred_records() {
+    let fixture = overfull();
+    let key = fixture.versions().hash(b"k");
+    assert_eq!(fixture.worker.engine.held_behind(key), 5);
+}
+
+#[test]
 fn deferred_records_are_given_up_too_but_not_those_that_are_deferred_later() {
     let mut fixture = overfull();
     let copy = cancel_with_backlog(&mut fixture);

@@ -146,6 +146,11 @@ impl KeyState {
         self.unreleased_from = self.unreleased_from.min(Some(position));
     }
 
+    /// The bytes of the order key, if it waits for a committed retry.
+    pub(crate) fn name_while_retrying(&self) -> Option<&[u8]> {
+        self.committed.has_retries().then_some(&*self.name)
+    }
+
     pub(crate) fn has_unreleased(&self) -> bool {
         // Records are released in the order of their positions.
         let last = self.records.last_key_value();
