@@ -1,17 +1,19 @@
 //! Edge cases of parked records: more than fit in memory, a deleted retry copy, and a changed
 //! `order` setting.
 
+use rdkafka::producer::Producer;
 use redrive_core::record::position::Lane;
 
 use crate::binary::Binary;
 use crate::control::redrive;
+use crate::dead_letters::warnings::open_transaction;
 use crate::expired_offsets::committed_of;
 use crate::fixture::{TestPipeline, serve};
 use crate::guard::FAILS;
 use crate::guard::answer;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::support::Kafka;
+use crate::support::{BROKER_TIMEOUT, Kafka};
 use crate::topology::TopologyBuilder;
 
 const PARK: &str = "while-retrying = \"park\"\n";
@@ -242,4 +244,24 @@ mod soak {
         assert!(outputs[2..20_002] == Vec::from_iter((0..20_000).map(value)));
         stop_within_budget(process);
     }
+}
+
+#[test]
+fn an_earlier_retry_behind_an_open_transaction_blocks_its_key_too() {
+    let parking = with_a_retry("");
+    let open = open_transaction(&[parking.tier(0)]);
+    let without = parking.draft.clone().order("guard = 'none'\n");
+    let process = Binary::run(&without.text(parking.kafka), 0);
+    wait_for_source_offset(&parking, 1);
+    assert_eq!(process.end().code(), Some(0));
+
+    send(&parking, "k", &["later"]);
+    send(&parking, "other", &["continues"]);
+    let (_process, log) = Binary::run_captured(&parking.text, 0);
+    eventually("the task reports its wait", || {
+        log.contents().contains("cannot read the waiting retries")
+    });
+    open.abort_transaction(BROKER_TIMEOUT).unwrap();
+    wait_for_source_offset(&parking, 3);
+    assert_eq!(output_values(&parking, 1), ["continues"]);
 }

@@ -30,7 +30,8 @@ pub struct Restored {
     pub topics: Vec<Option<TopicId>>,
     /// The per-key state, if the pipeline has a guard or parks records.
     pub keys: Option<Box<Keys>>,
-    /// The `read_committed` end offset of each lane, in the same order.
+    /// The `read_committed` end offset of each lane, in the same order. For a lane that the task must scan,
+    /// it is the high watermark.
     pub ends: Vec<Offset>,
     /// The pause recorded in the state topic.
     pub pause: Option<Pause>,

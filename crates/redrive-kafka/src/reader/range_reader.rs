@@ -192,17 +192,20 @@ impl RangeReader {
         partitions: &[Partition],
     ) -> Result<Vec<OffsetRange>, OpsError> {
         let (ranges, hidden) = self.await_transactions(topic, partitions, SETTLED_WITHIN)?;
-        let Some(open) = hidden.first() else {
-            return Ok(ranges);
-        };
-        let detail = format!(
-            "a transaction that writes partition `{}` stays open",
-            open.partition
-        );
-        Err(OpsError::Topic {
-            topic: topic.clone(),
-            detail,
-        })
+        hidden
+            .first()
+            .map_or(Ok(ranges), |open| Err(stays_open(open)))
+    }
+
+    /// The offsets that open transactions hide now.
+    pub(crate) fn behind_transactions(
+        &self,
+        topic: &TopicName,
+        partitions: &[Partition],
+    ) -> Result<Vec<OffsetRange>, OpsError> {
+        Ok(self
+            .await_transactions(topic, partitions, Duration::ZERO)?
+            .1)
     }
 
     /// Narrows ranges of one topic to start at the first record with a timestamp of `time` or
@@ -683,5 +686,16 @@ fn check(
     match consumer.client().fatal_error() {
         Some((code, detail)) => Err(OpsError::Fatal { code, detail }),
         None => Ok(()),
+    }
+}
+
+/// The error for offsets that cannot be read yet.
+pub(crate) fn stays_open(hidden: &OffsetRange) -> OpsError {
+    OpsError::Topic {
+        topic: hidden.topic.clone(),
+        detail: format!(
+            "a transaction that writes partition `{}` stays open",
+            hidden.partition
+        ),
     }
 }

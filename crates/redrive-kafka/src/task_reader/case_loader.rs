@@ -5,7 +5,7 @@
 //! A dedicated thread does this, so that it delays neither restores nor records. The thread and
 //! its clients exist only while there is work.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::client::convert;
 use crate::client::error::{ClientError, OpsError};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::reader::range_reader::{RangeReader, Stop};
+use crate::reader::range_reader::{RangeReader, Stop, stays_open};
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use redrive_core::operator::case::{CaseFloor, CaseIndex, Step};
 use redrive_core::record::Record;
@@ -38,8 +38,9 @@ const LOOKUP_OFFSETS: i64 = 1_024;
 /// The size at which a lookup ends early, and that of all lookups that are read together.
 const LOOKUP_BYTES: usize = 512 << 10;
 const ALL_LOOKUP_BYTES: usize = 4 << 20;
-/// The size of the waiting records that are read together. Each read costs a seek and a commit.
-const RETRY_SCAN_BYTES: usize = 8 << 20;
+/// The size of the waiting records that are read together. Each read costs a seek and a commit. Small
+/// retries take seven times their size in memory, because of their headers.
+const RETRY_SCAN_BYTES: usize = 2 << 20;
 
 /// The handle of the loader thread.
 #[derive(Debug)]
@@ -288,8 +289,11 @@ impl CaseLoaderLoop {
                 cases,
             }));
         }
-        while let Some(lane) = self.retry_scans.first().map(|scan| scan.lane) {
-            scan_retries(logs, &self.pipeline, lane, &mut self.retry_scans, answer)?;
+        // One that waits for a transaction must not delay the others.
+        let mut scanned = Ok(());
+        for lane in BTreeSet::from_iter(self.retry_scans.iter().map(|scan| scan.lane)) {
+            let scans = &mut self.retry_scans;
+            scanned = scanned.and(scan_retries(logs, &self.pipeline, lane, scans, answer));
         }
         // One scan at a time, because a task's records can be waiting for its cases.
         if let Some(scan) = self.scans.front() {
@@ -297,11 +301,12 @@ impl CaseLoaderLoop {
             self.scans.pop_front();
             answer(BackgroundResult::SourceScan(Box::new(scan)));
         }
-        Ok(())
+        scanned
     }
 }
 
-/// Answers and removes all scans of one lane.
+/// Answers and removes the scans of one lane. One that reaches behind an open transaction stays, and is
+/// the error.
 fn scan_retries(
     logs: &RangeReader,
     pipeline: &Pipeline,
@@ -310,17 +315,28 @@ fn scan_retries(
     answer: &impl Fn(BackgroundResult),
 ) -> Result<(), OpsError> {
     let topic = pipeline.topic_of(lane);
-    let wanted: BTreeMap<_, _> = scans
+    let mut wanted: BTreeMap<_, _> = scans
         .iter()
         .filter(|scan| scan.lane == lane)
         .map(|scan| (scan.partition, scan.offsets.clone()))
         .collect();
     let max_bytes = RETRY_SCAN_BYTES / wanted.len();
     let mut found = BTreeMap::new();
+    let mut hidden = Vec::new();
     if logs.partitions(topic)?.is_some() {
-        found = logs.records(topic, &wanted, max_bytes)?;
+        hidden = logs.behind_transactions(topic, &Vec::from_iter(wanted.keys().copied()))?;
+        hidden.retain(|range| {
+            wanted
+                .get(&range.partition)
+                .is_some_and(|wanted| range.from < wanted.end)
+        });
+        wanted.retain(|partition, _| hidden.iter().all(|range| range.partition != *partition));
+        if !wanted.is_empty() {
+            found = logs.records(topic, &wanted, max_bytes)?;
+        }
     }
-    for mut scan in scans.extract_if(.., |scan| scan.lane == lane) {
+    let is_read = |scan: &mut RetryScan| scan.lane == lane && wanted.contains_key(&scan.partition);
+    for mut scan in scans.extract_if(.., is_read) {
         scan.records = found.remove(&scan.partition).unwrap_or_default();
         let is_full = scan.records.iter().map(convert::size).sum::<usize>() >= max_bytes;
         scan.offsets.start = match scan.records.last() {
@@ -329,7 +345,7 @@ fn scan_retries(
         };
         answer(BackgroundResult::RetryScan(Box::new(scan)));
     }
-    Ok(())
+    hidden.first().map_or(Ok(()), |open| Err(stays_open(open)))
 }
 
 fn scan_source(

@@ -84,6 +84,7 @@ impl<'a> LaneStarts<'a> {
             self.resume(id, &last, finished, log, task);
         }
         self.restorer.start_tier_counts(partition, task)?;
+        self.restorer.include_hidden_retries(partition, task)?;
         if !self.losses.is_empty() || !self.recreated.is_empty() {
             let counts = self.losses.iter().map(|(_, count)| *count);
             task.deleted = Some(counts.fold(0, u64::saturating_add));
@@ -262,6 +263,29 @@ impl RestoreLoop {
             };
             task.tier_counts
                 .insert(lane, TierCount::from_end(from, end));
+        }
+        Ok(())
+    }
+
+    /// Makes a scan of the waiting retries reach the high watermarks. Otherwise:
+    ///
+    /// 1. the last owner commits a retry, and an open transaction or its own late marker hides it;
+    /// 2. the scan ends before that retry, so its key gets no blocker;
+    /// 3. a later record of the key is handled, and the retry overwrites it.
+    fn include_hidden_retries(
+        &self,
+        partition: Partition,
+        task: &mut Restored,
+    ) -> Result<(), NotRead> {
+        let has_run = task.mark.is_some() || task.is_mark_missing;
+        if !has_run || !task.has_unordered_retries {
+            return Ok(());
+        }
+        let lanes = self.pipeline.policy.topic_lanes().zip(&task.lanes);
+        for ((lane, start), end) in lanes.zip(&mut task.ends) {
+            if !matches!(start, LaneStart::Absent) && matches!(lane, Lane::Tier(_) | Lane::Replay) {
+                *end = self.high_watermark(self.pipeline.topic_of(lane), partition)?;
+            }
         }
         Ok(())
     }
