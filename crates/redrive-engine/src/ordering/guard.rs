@@ -160,7 +160,7 @@ pub(super) fn evaluate(
         super::settle(task, Completion { id, pending, fate }, dispatcher, cx);
         return Evaluation::PassKeyOn;
     }
-    tail::on_admitted(store, key, id.partition, &pending.envelope, cx.policy);
+    tail::on_admitted(store, key, id, &pending, cx.policy);
     entry.stage = DeliveryStage::Queued(pending);
     Evaluation::Dispatch
 }

@@ -122,8 +122,8 @@ pub(crate) fn register(task: &mut Task, envelope: &mut Envelope, offset: Offset,
 pub(super) fn on_admitted(
     store: &mut KeyStore,
     key: KeyHash,
-    task: Partition,
-    envelope: &Envelope,
+    id: DeliveryId,
+    pending: &ActiveDelivery,
     policy: &Policy,
 ) {
     if let Some(tails) = store
@@ -131,7 +131,7 @@ pub(super) fn on_admitted(
         .as_mut()
         .filter(|tails| tails.get(key).is_some())
     {
-        tails.announce(key, offset_of(tails, task, envelope, policy));
+        tails.announce(key, turn_of(tails, key, id, pending, policy));
     }
 }
 
@@ -150,7 +150,7 @@ pub(super) fn on_settled(
         return;
     }
     let epoch = tails.epoch;
-    let offset = offset_of(tails, id.partition, &pending.envelope, cx.policy);
+    let offset = turn_of(tails, key, id, pending, cx.policy);
     let is_replay = pending.envelope.life.replay.is_some();
     if !is_replay && cx.policy.order.mode == OrderMode::Key {
         update_place(store, id.lane, pending, fate, Place { epoch, offset });
@@ -262,6 +262,27 @@ pub(super) fn on_committed(tails: &mut Tails, settled: &Settled) {
         && place.epoch == tails.epoch
     {
         tails.remove_before(key, place.offset.next());
+    }
+}
+
+/// Like [`offset_of`], but a delayed record joins its key when it is due. It then follows the dead letters
+/// of that key, even if its offset is lower.
+fn turn_of(
+    tails: &Tails,
+    key: KeyHash,
+    id: DeliveryId,
+    pending: &ActiveDelivery,
+    policy: &Policy,
+) -> Offset {
+    let envelope = &pending.envelope;
+    let offset = offset_of(tails, id.partition, envelope, policy);
+    let joins_late = policy.order.mode == OrderMode::Key
+        && envelope.life.replay.is_none()
+        && !pending.read_from.is_source_record(id.lane)
+        && Place::of(envelope).is_none();
+    match tails.get(key) {
+        Some(tail) if joins_late => offset.max(tail.last.next()),
+        Some(_) | None => offset,
     }
 }
 

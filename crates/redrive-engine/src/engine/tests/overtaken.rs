@@ -163,6 +163,36 @@ fn a_later_record_that_may_have_taken_effect_overtakes_unless_the_job_sends_it_t
 }
 
 #[test]
+fn a_delayed_record_overtakes_the_dead_letter_that_it_follows_although_its_offset_is_lower() {
+    for (outcome, expected) in [
+        (done(), vec![]),
+        (fails(Class::Transient), vec![]),
+        (fails(Class::Permanent), vec![1]),
+    ] {
+        let name = HeaderName::from_static("at");
+        let mut policy = parking();
+        policy.due = Some(name.clone());
+        let mut scene = Scene::with(policy);
+        let value = Some((WALL + 4_000).to_string().into());
+        let mut delayed = record(0, "k");
+        delayed.headers.push(Header { name, value });
+        scene.task.source_end = Offset(1);
+        scene.task.fetch(Lane::Source, delayed);
+        assert_eq!(scene.calls(done()), NONE);
+        assert_eq!(scene.sends(fails(Class::Permanent)), [1]);
+        scene.task.retry_arrives(0);
+        assert_eq!(scene.calls(outcome), [0]);
+        assert_eq!(scene.replay(0, &[]), expected);
+        let result = if expected.is_empty() {
+            "overtaken"
+        } else {
+            "recovered"
+        };
+        assert_eq!(scene.results(), [result]);
+    }
+}
+
+#[test]
 fn a_later_call_overtakes_although_its_owner_dies_before_the_commit() {
     let mut scene = Scene::new();
     scene.sends(fails(Class::Permanent));

@@ -360,6 +360,8 @@ impl Checker {
             Some("it is forced")
         } else if self.stops_key(&key, root) && self.histories[&root].pass == Pass::Replayed {
             Some("it stops its key")
+        } else if self.may_precede_delayed(cluster, root, &key) {
+            None
         } else if self.is_tracked(cluster, root) {
             // No job can send a record again that has succeeded meanwhile.
             let is_harmless = |other: RecordOrigin| {
@@ -375,6 +377,16 @@ impl Checker {
                 && later().all(|other| consent.covers(other.offset)))
             .then_some("the source has no later record that is left out")
         }
+    }
+
+    /// Whether an earlier record of its key was delayed, and may have taken effect after it.
+    fn may_precede_delayed(&self, cluster: &Cluster, root: RecordOrigin, key: &TaskKey) -> bool {
+        let is_delayed = |other: &RecordOrigin| {
+            self.is_scheduled(cluster, *other)
+                && self.task_key(cluster, *other).as_ref() == Some(key)
+        };
+        self.policy.order.mode == OrderMode::Key
+            && self.overtaking.in_doubt.range(..root).any(is_delayed)
     }
 
     /// Whether a record became a dead letter in its turn, and its task has kept its place in the source since.
