@@ -66,7 +66,9 @@ fn without_output(topology: &str) -> String {
 
 #[test]
 fn every_verdict_agrees_with_the_handlers_journal() {
-    let mut incident = Incident::begin(1, |draft| draft.tiers(&["100ms", "30m"]));
+    let mut incident = Incident::begin(1, |draft| {
+        draft.tiers(&["100ms", "30m"]).order("guard = 'none'")
+    });
     incident.set_failures(fails_at_random);
     let values: Vec<_> = (0..1_000).map(|number| format!("order-{number}")).collect();
     send(&incident, "k", &values);

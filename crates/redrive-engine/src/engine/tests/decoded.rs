@@ -457,13 +457,9 @@ fn a_record_without_an_order_key_is_dead_lettered_under_a_guard_and_unordered_ot
             customer(3, text("")),
         ],
     );
-    assert_eq!(
-        worker.deliveries.len(),
-        4,
-        "an empty text is a key like any other"
-    );
-    worker.fetch(Lane::Source, vec![customer(4, text(""))]);
     assert_eq!(worker.deliveries.len(), 4);
+    worker.fetch(Lane::Source, vec![customer(4, text(""))]);
+    assert_eq!(worker.deliveries.len(), 5, "an empty text is no key");
 }
 
 /// A retry with version 2, whose value was decoded again as `decoded`.
