@@ -180,6 +180,7 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         table::print_with_head(out, head, rows)?;
         let has = |value| lines.iter().any(|line| line.overtaken == Some(value));
         for (value, label) in [
+            (Overtaken::Yes, "overtaken"),
             (Overtaken::UnlessTogether, "overtaken if alone"),
             (Overtaken::Unknown, "maybe overtaken"),
         ] {

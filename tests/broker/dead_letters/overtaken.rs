@@ -127,6 +127,9 @@ fn by_default_neither_a_retry_nor_a_replay_undoes_a_later_record() {
     table.is_fixed.store(true, Ordering::SeqCst);
     let listed = lines(&table.test.text, 0, "dlq ls --overtaken");
     assert!(listed.len() == 10 && listed.iter().all(|line| line["overtaken"] == "yes"));
+    let legend = "overtaken: a later record of its key may have taken effect";
+    assert_contains(&table.run(0, "dlq ls"), &["open (overtaken)", legend]);
+    table.run(2, "dlq replay --all --expect recovered=10,overtaken=10");
     let report = table.run(1, "dlq replay --all --ticket OPS-1 --yes");
     let send = "dlq replay --overtaken --send-overtaken";
     let close = "dlq close --as stale --note overtaken --overtaken";

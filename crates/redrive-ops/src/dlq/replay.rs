@@ -308,6 +308,8 @@ fn expected_results(text: &str) -> Result<BTreeMap<ReplayResult, u64>, DlqError>
         let result = ReplayResult::ALL.into_iter().find(|result| {
             result.as_str().eq_ignore_ascii_case(Wording::stored(word))
                 && *result < ReplayResult::Imported
+                // A job with this result never succeeds.
+                && *result != ReplayResult::Overtaken
         })?;
         Some((result, count.parse().ok()?))
     };
