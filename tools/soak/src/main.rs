@@ -34,7 +34,7 @@ struct Options {
     fresh: bool,
     /// The swarm seed of the first round, which determines its settings, actions and faults. Each
     /// further round takes the next seed. By default another one each time.
-    #[arg(long, env = "SOAK_SEED", value_parser = clap::value_parser!(u64).range(chaos::drawn::FIRST_SEED..1 << 63))]
+    #[arg(long, env = "SOAK_SEED", value_parser = clap::value_parser!(u64).range(chaos::drawn::FIRST_RECORDED_SEED..1 << 63))]
     seed: Option<u64>,
     /// Skip the seeds that do not draw `sources`.
     #[arg(long, env = "SOAK_SOURCES", value_parser = clap::builder::FalseyValueParser::new())]

@@ -21,7 +21,7 @@ use redrive_sim::versions::VERSION;
 pub(super) use consumer::{ConsumerPipeline, OwnConsumer};
 pub(super) use journal::Journal;
 pub(super) use operator::Operator;
-pub use redrive_sim::swarm::FIRST_SEED;
+pub use redrive_sim::swarm::{FIRST_RECORDED_SEED, FIRST_SEED};
 pub use reports::Mismatches;
 pub(super) use rest::Rest;
 pub(super) use settings::{EVENT_ID, OPERATION_ID};
