@@ -21,7 +21,7 @@ use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::guard::KeyHash;
 use redrive_core::state::repartition::{Placed, Reads};
 use redrive_core::state::source_scan::{SourcePlace, is_scannable};
-use redrive_core::state::tail::{Place, Standing};
+use redrive_core::state::tail::{self, Place, Standing};
 
 use super::source_index;
 use crate::context::Context;
@@ -69,6 +69,24 @@ pub(crate) fn search(
         return Search::Ended;
     }
     let last = place::sent_through(envelope).map_or(offset, |through| through.max(offset));
+    // An earlier record of its job may have been sent on the promise of this one. A later record that
+    // had no effect must not break that promise, or the handler would keep the earlier one.
+    let is_resend = envelope
+        .life
+        .replay
+        .as_ref()
+        .is_some_and(|replay| replay.case.is_none());
+    let is_covered = |tails: &Tails| {
+        let place = Place {
+            epoch: tails.epoch,
+            offset,
+        };
+        tail::standing(Some(place), Some(place.epoch), tails.get(key), Some(last))
+            == Standing::Clear
+    };
+    if is_resend && store.tails.as_ref().is_some_and(is_covered) {
+        return Search::Clear(offset);
+    }
     let is_last = match task.lane(Lane::Source) {
         Some(source) if source.is_committed(last) => {
             source_index::ends_at(task, envelope, offset, last, cx)

@@ -256,6 +256,17 @@ fn a_resend_reaches_the_handler_only_with_the_later_records_of_its_key() {
 }
 
 #[test]
+fn a_rejected_record_during_a_resend_does_not_leave_its_key_at_the_older_record() {
+    let mut scene = Scene::new();
+    for _ in 0..2 {
+        scene.sends(done());
+    }
+    assert_eq!(scene.resend(0, &[("sent-through", "1")]), [0]);
+    assert_eq!(scene.sends(fails(Class::Permanent)), [2]);
+    assert_eq!(scene.resend(1, &[]), [1]);
+}
+
+#[test]
 fn a_success_whose_output_is_refused_is_overtaken_by_the_record_that_was_called_after_it() {
     for (later, expected) in [(0, vec![0]), (1, vec![])] {
         let mut scene = Scene::new();
