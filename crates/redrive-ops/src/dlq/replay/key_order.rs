@@ -29,22 +29,28 @@ fn by_source_offset(letters: &VecDeque<DeadLetter>, policy: &Policy) -> Groups {
     // Each key's group, and the dead letter with the highest offset in it.
     let mut keys = BTreeMap::<_, (Vec<_>, &DeadLetter)>::new();
     for (index, letter) in letters.iter().enumerate() {
-        let origin = &letter.id.origin;
+        // With `sources`, a recreated topic reuses origins.
+        let position = letter.position();
         let key = record_key(letter, policy);
         if key.is_none() && policy.order.key == OrderKey::Record {
             continue;
         }
         let (group, highest) = keys
-            .entry((&origin.topic, origin.partition, key))
+            .entry((
+                &letter.id.origin.topic,
+                position.topic,
+                position.partition,
+                key,
+            ))
             .or_insert((Vec::new(), letter));
-        if origin.offset > highest.id.origin.offset {
+        if position.offset > highest.position().offset {
             *highest = letter;
         } else if is_written_after(letter, highest) {
             // The offsets have started again: the source was recreated, or is a mirror.
             groups.push(std::mem::take(group));
             *highest = letter;
         }
-        group.push((origin.offset.0, index));
+        group.push((position.offset.0, index));
     }
     groups.extend(keys.into_values().map(|(group, _)| group));
     groups
@@ -135,6 +141,28 @@ mod tests {
         ];
         let expected = ["s/0/1", "s/0/2", "s/0/6", "s/0/5", "s/0/3", "s/0/4"];
         assert_eq!(sorted(&letters), expected);
+    }
+
+    #[test]
+    fn with_sources_a_key_is_in_the_order_of_the_input_topic() {
+        let letter = |(origin, position)| {
+            let born = Timestamp::from_millis(1);
+            let headers = origin_headers(&Origin::read(origin).unwrap(), born).to_vec();
+            let record = record(
+                Timestamp::from_millis(1_000),
+                Some("a".into()),
+                None,
+                headers,
+            );
+            let mut letter = DeadLetter::new(&TopicName::new("dlq"), Partition(0), record);
+            letter.set_position(&Origin::read(position).unwrap());
+            letter
+        };
+        let mut letters = [("s/0/9", "input/0/1"), ("s/0/0", "input/0/2")]
+            .map(letter)
+            .into();
+        sort(&mut letters, &fixture::pipeline("p").policy);
+        assert_eq!(letters[0].id.origin.to_string(), "s/0/9");
     }
 
     #[test]
