@@ -272,6 +272,7 @@ impl<'a> Runner<'a> {
         }
         match self.try_write(lines) {
             Ok(()) => {
+                self.feed.on_sent(&letters);
                 self.transaction_size = self.transaction_size.saturating_mul(2);
                 Ok(count)
             }
@@ -347,6 +348,10 @@ impl<'a> Runner<'a> {
         }
         self.job
             .note(&self.results, &self.rules.expect, self.client.wording());
+        if let Some(warning) = self.feed.broken_promises() {
+            let causes = self.job.why.take().into_iter().chain([warning]);
+            self.job.why = Some(Vec::from_iter(causes).join("; "));
+        }
         let action = AuditAction {
             actor: &self.actor,
             what: format!("end {}", self.id),
