@@ -190,13 +190,17 @@ fn a_tombstone_without_a_result_is_not_suppressed_by_its_own_version() {
 #[test]
 fn a_version_before_the_sequence_is_read_again_alone_if_its_dead_letter_is_missing() {
     let records = [("a", 2, Finished), ("a", 1, Missing), ("a", 3, Finished)];
+    let mut order = contiguous();
+    if let OrderMode::Contiguous(rules) = &mut order.mode {
+        rules.first = First::Any;
+    }
     for (skipped_from, expected) in [(None, vec![1]), (Some(Version(1)), vec![])] {
         let mut task = task(&records, Some((3, WRITTEN)));
         for stored in task.applied.values_mut() {
             stored.first = Some(Version(2));
             stored.skipped_from = skipped_from;
         }
-        let plan = task.plan(&contiguous(), WRITTEN);
+        let plan = task.plan(&order, WRITTEN);
         assert_eq!((repeats(&plan), applied(&plan)), (expected, Some((3, 2))));
     }
 }
