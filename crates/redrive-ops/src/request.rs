@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
@@ -9,7 +10,6 @@ use utoipa::ToSchema;
 use crate::audit::{AuditAction, AuditLog};
 use crate::client::PipelineClient;
 use crate::control::{ControlResult, RequestResult};
-pub use crate::dlq::key_heads::Backlog;
 use crate::error::DlqError;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
@@ -28,6 +28,14 @@ pub struct PreparedRequest {
     pub(crate) command: Command,
     /// A follow-up that is sent once `command` is applied.
     pub(crate) then: Option<Command>,
+}
+
+/// The records that wait behind the head of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// The order key.
+    pub(crate) key: Bytes,
+    pub(crate) records: usize,
 }
 
 /// What a close or a cancel does with the records that wait behind its record.

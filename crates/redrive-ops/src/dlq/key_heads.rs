@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::error::DlqError;
 use crate::keys::collect::{self, KeySelection, StateCollector};
+use crate::request::Backlog;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Origin, Partition};
@@ -18,14 +17,6 @@ use redrive_kafka::operator::state_log::StateRecord;
 #[derive(Debug, Default)]
 pub(crate) struct KeyHeads {
     backlogs: BTreeMap<Head, Backlog>,
-}
-
-/// The records that wait behind the head of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Backlog {
-    /// The order key.
-    pub(crate) key: Bytes,
-    pub(crate) records: usize,
 }
 
 /// A record that its key may wait for, with its task.
