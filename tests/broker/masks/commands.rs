@@ -18,8 +18,16 @@ const EXEMPT: [(&str, &str); 5] = [
     ("page", "it serves the routes that the worker serves"),
     ("run", "it is the worker, whose log is checked"),
 ];
-/// The boolean flags that are not passed with the others. `--watch` never ends.
-const SEPARATE_FLAGS: [&str; 5] = ["--help", "--unmask", "--version", "--watch", "--yes"];
+/// The boolean flags that are not passed with the others. `--watch` never ends, and `--overtaken`
+/// selects no case of a guarded pipeline.
+const SEPARATE_FLAGS: [&str; 6] = [
+    "--help",
+    "--overtaken",
+    "--unmask",
+    "--version",
+    "--watch",
+    "--yes",
+];
 /// It prints keys only for a damaged state topic.
 const SHOWS_NO_RECORD: &str = "versions verify";
 /// The exit code for invalid input.
@@ -130,6 +138,9 @@ impl<'a> Commands<'a> {
         }
         if (depth == Depth::Everything || runs.is_empty()) && !filters(command).is_empty() {
             runs.extend(self.run(&base, &filters(command), transcript));
+        }
+        if depth == Depth::Everything && command.has("--overtaken") {
+            self.run(&base, &["--overtaken".to_owned()], transcript);
         }
         if command.options.iter().any(|option| option == "--output") {
             let json = [base, vec!["--output=json".to_owned()]].concat();
