@@ -183,10 +183,7 @@ impl<'a> PendingRecords<'a> {
         // The keys are read after the records, so that none is missed.
         let wanted = candidates.iter().map(|(_, head)| head.clone()).collect();
         let heads = KeyHeads::behind(self.client, &wanted)?;
-        let releasing = candidates
-            .into_iter()
-            .filter_map(|(name, head)| Some((name, heads.backlog(&head)?.clone())))
-            .collect();
+        let releasing = heads.by_last_record(candidates);
         // Tombstones are read apart from the other source records. A replay follows the order of the
         // dead letters, so that must be the order of the source.
         names.sort_by_key(|name| is_source(name).then_some(name.offset));

@@ -18,8 +18,8 @@ const FORMAT_V1: u8 = 1;
 const FORMAT_V2_OVERFLOW: u8 = 2;
 /// The format in which `unlisted` follows those.
 const FORMAT_V3_UNLISTED: u8 = 3;
-/// The format in which `given_up` follows that. Releases up to 0.5.0 refuse the task, instead of calling
-/// the handler with those records.
+/// The format in which `given_up` follows that. With an order, releases up to 0.5.0 refuse the task
+/// instead of calling the handler with those records.
 const FORMAT_V4_GIVEN_UP: u8 = 4;
 
 /// Parked records count from 0. No source has this many offsets.

@@ -306,6 +306,16 @@ impl Keys {
         }
     }
 
+    /// Returns how many keys have a backlog that was given up, and that the current ordering settings would
+    /// send to the handler.
+    pub fn ignored_backlogs(&self) -> usize {
+        if self.order.parks() {
+            return 0;
+        }
+        let blockers = self.blockers.values();
+        blockers.filter(|of| of.given_up.is_some()).count()
+    }
+
     fn take_guard(&mut self, key: GuardKey<'_>, value: Option<&[u8]>) {
         if let Some(latest) = &mut self.latest
             && let Err(bad) = latest.take(key, value, &self.versions)

@@ -166,6 +166,15 @@ impl KeyOrder {
         let Some(store) = store.filter(|store| store.mode.parks()) else {
             return false;
         };
+        // Once it is held, a record that was given up would extend the backlog over the later arrivals
+        // that are held before it.
+        if store
+            .held
+            .given_up(key)
+            .is_some_and(|given_up| given_up.last_deferred.is_some())
+        {
+            return store.would_park(key);
+        }
         if policy.order.is_strict() {
             // A deferred record stays in the source, whose retention may end before its wait does.
             return store.worker_is_full && store.would_park(key);

@@ -126,6 +126,13 @@ impl Entries {
                 agreeing(stopped, "key is", "keys are")
             ));
         }
+        let given_up = self.keys.ignored_backlogs();
+        if given_up > 0 {
+            return Some(format!(
+                "{} a backlog that was given up; run with the previous `order` until its records are dead letters",
+                agreeing(given_up, "key has", "keys have")
+            ));
+        }
         let misfits = self.keys.misfits();
         (misfits > 0).then(|| format!(
             "{} held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing; see docs/operations/topology-changes.md#change-the-order", agreeing(misfits, "record was", "records were")

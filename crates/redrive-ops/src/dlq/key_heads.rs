@@ -78,6 +78,19 @@ impl KeyHeads {
         self.backlogs.get(head)
     }
 
+    /// Gives each backlog to the last of the named records that its key waits for. A key can have several
+    /// retries from before its order, and its backlog must count once.
+    pub(crate) fn by_last_record(&self, named: Vec<(Origin, Head)>) -> BTreeMap<Origin, Backlog> {
+        let mut keys = BTreeSet::new();
+        let with_backlog = |(name, head)| Some((name, self.backlog(&head)?.clone()));
+        let last_first = named.into_iter().rev().filter_map(with_backlog);
+        last_first
+            .filter(|(name, backlog): &(Origin, Backlog)| {
+                keys.insert((name.partition, backlog.key.clone()))
+            })
+            .collect()
+    }
+
     fn of(state: StateCollector) -> Self {
         let mut heads = Self::default();
         for ((name, task), key) in state.keys {
@@ -215,6 +228,24 @@ mod tests {
         heads.add_deferred(deferred.map(|(task, key)| (Partition(task), KeyDigest::of(key))));
         let backlog = heads.backlog(&head).unwrap();
         assert_eq!((&backlog.key[..], backlog.records), (&b"a"[..], 3));
+    }
+
+    #[test]
+    fn the_backlog_behind_several_retries_counts_once() {
+        let log = Log::default()
+            .blocked(3, "a", &[4, 5], None)
+            .held(3, "a", 0, 0);
+        let origin = |text| Origin::read(text).unwrap();
+        let named = [
+            ("retry.1h/3/0", "orders/3/4"),
+            ("retry.1h/3/1", "orders/3/5"),
+        ]
+        .map(|(name, retry)| (origin(name), Head::Retry(Partition(3), origin(retry))));
+        let releasing = heads(&log).by_last_record(named.into());
+        assert_eq!(
+            Vec::from_iter(releasing.into_keys()),
+            [origin("retry.1h/3/1")]
+        );
     }
 
     #[test]

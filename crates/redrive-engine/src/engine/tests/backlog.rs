@@ -1,11 +1,12 @@
 //! An operator gives up the backlog of a key: its records become dead letters, without calls.
 
 use super::cases::{change, close, request};
-use super::guard_fixture::{GuardFixture, as_record, contiguous, parking};
+use super::guard_fixture::{GuardFixture, as_record, as_resend, contiguous, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::strict::{stopped, stops, strict};
 use super::*;
 use redrive_core::operator::control::Command;
+use redrive_core::record::HeaderName;
 use redrive_core::worker::read::FoundRecord;
 
 fn close_with_backlog(fixture: &mut GuardFixture) {
@@ -176,6 +177,40 @@ fn deferred_records_are_given_up_too_but_not_those_that_are_deferred_later() {
         (vec![1, 2, 3, 4, 5], vec![6, 7])
     );
     assert!(has_no_marks(&fixture));
+}
+
+#[test]
+fn a_later_arrival_that_is_held_before_the_deferred_records_is_not_given_up() {
+    let mut fixture = overfull();
+    let copy = cancel_with_backlog(&mut fixture);
+    for (offset, origin) in [(0, "8"), (1, "9")] {
+        let mut resend = as_resend(record(offset, "k"), origin);
+        resend.headers.push(Header {
+            name: HeaderName::from_static("redrive-forced"),
+            value: Some("true".into()),
+        });
+        fixture.fetch(Lane::Replay, resend);
+    }
+    let offset = Offset(2);
+    fixture.fetch(Lane::Replay, Record { offset, ..copy });
+    fixture.run(|_| fails(Class::Transient));
+    run_with_loads(&mut fixture);
+    fixture.retry_arrives(8);
+    run_with_loads(&mut fixture);
+    assert_eq!(
+        (given_up(&fixture), fixture.effects()),
+        (vec![1, 2, 3, 4, 5], vec![8, 9])
+    );
+}
+
+#[test]
+fn an_order_that_would_call_the_records_of_an_unfinished_backlog_is_refused() {
+    let mut fixture = parked();
+    cancel_with_backlog(&mut fixture);
+    for (policy, ignored) in [(strict(), 0), (policy(&[5]), 1), (contiguous(60), 1)] {
+        fixture.policy = policy;
+        assert_eq!(fixture.keys().ignored_backlogs(), ignored);
+    }
 }
 
 #[test]
