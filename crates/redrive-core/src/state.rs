@@ -12,7 +12,7 @@ pub use applied::{Applied, applied_key};
 pub use attempts::{Attempts, EarlierFailure, Floor, GuardKey, StoredAttempts, late_value};
 pub use blockers::{Blocker, Blockers, DeadPredecessor, GivenUp, blockers_key, retry_position};
 pub use earlier_bases::{EARLIER_BASES_KEY, EarlierBases};
-pub use failing::{FailedRetries, failing_header};
+pub use failing::{FailedRetries, FailedRetry, failing_header};
 pub use forgotten::{FORGOTTEN_KEY, Forgotten};
 pub use held::{Held, TaskClock, clock_key, held_key, held_under, is_held_key};
 pub use keys::{HeldEntry, Keys};

@@ -6,13 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::record::class::Reason;
+use crate::record::class::{Class, Reason};
 use crate::record::envelope::RetryState;
 use crate::record::{Header, HeaderName};
 use crate::state::guard::KeyHash;
 use crate::time::Timestamp;
-use crate::worker::calls::FailureKind;
-use crate::worker::party::ExampleFailure;
 
 const FAILING: HeaderName = HeaderName::from_static("redrive-failing");
 
@@ -24,7 +22,18 @@ const KEPT: usize = 1_024;
 
 /// The keys of a task whose retries have failed most often.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FailedRetries(BTreeMap<KeyHash, ExampleFailure>);
+pub struct FailedRetries(BTreeMap<KeyHash, FailedRetry>);
+
+/// The last failure of the retry that blocks a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedRetry {
+    pub class: Class,
+    pub reason: Reason,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+    /// When the record first failed.
+    pub since: Timestamp,
+}
 
 /// The header for a retry that has just failed: its attempts, the time of its first failure, and the class
 /// and reason of the last. `None` if that is not worth a write.
@@ -54,34 +63,24 @@ impl FailedRetries {
         }
     }
 
-    pub fn worst_first(self) -> impl Iterator<Item = (KeyHash, ExampleFailure)> {
+    pub fn worst_first(self) -> impl Iterator<Item = (KeyHash, FailedRetry)> {
         let mut all = Vec::from_iter(self.0);
         all.sort_by_key(|(_, failure)| (Reverse(failure.attempt), failure.since));
         all.into_iter()
     }
 }
 
-fn read(headers: &[Header]) -> Option<ExampleFailure> {
+fn read(headers: &[Header]) -> Option<FailedRetry> {
     let header = headers.iter().find(|header| header.name == FAILING)?;
     let mut words = str::from_utf8(header.value.as_deref()?).ok()?.split(' ');
     let attempt = words.next()?.parse().ok()?;
     let since = Timestamp::from_millis(words.next()?.parse().ok()?);
     let class = words.next()?.parse().ok()?;
-    let reason: Reason = words.next()?.parse().ok()?;
-    let status = if let Reason::Http(status) = reason {
-        Some(status)
-    } else {
-        None
-    };
-    Some(ExampleFailure {
-        kind: FailureKind {
-            class,
-            reason,
-            status,
-        },
-        detail: String::new(),
-        server: None,
+    let reason = words.next()?.parse().ok()?;
+    Some(FailedRetry {
+        class,
+        reason,
         attempt,
-        since: Some(since),
+        since,
     })
 }

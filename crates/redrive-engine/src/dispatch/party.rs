@@ -2,6 +2,7 @@
 
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::Failure;
+use redrive_core::record::class::Reason;
 use redrive_core::state::FailedRetries;
 use redrive_core::worker::calls::FailureKind;
 use redrive_core::worker::party::{ExampleFailure, Party, PartyCounts};
@@ -36,7 +37,23 @@ pub(super) fn count_restored(counts: &mut PartyCounts, failing: FailedRetries, t
     let blocking = failing
         .worst_first()
         .filter(|(key, _)| task.waiting_behind(*key) > 0);
-    for (key, failure) in blocking.take(RESTORED_KEYS) {
+    for (key, retry) in blocking.take(RESTORED_KEYS) {
+        let status = if let Reason::Http(status) = retry.reason {
+            Some(status)
+        } else {
+            None
+        };
+        let failure = ExampleFailure {
+            kind: FailureKind {
+                class: retry.class,
+                reason: retry.reason,
+                status,
+            },
+            detail: String::new(),
+            server: None,
+            attempt: retry.attempt,
+            since: Some(retry.since),
+        };
         counts.add_key_failure(key, failure);
     }
 }

@@ -157,16 +157,16 @@ impl Engine {
         let mut stopped = StoppedKeys::default();
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         for task in self.assignment.tasks.iter_mut() {
-            let Some(store) = task.order.store.as_deref_mut() else {
+            stopped.waiting += count(task.order.held_behind_stops());
+            let Some(stops) = task.order.stops_mut() else {
                 continue;
             };
             let deferred = |key: &[u8]| task.deferral.count_of_key(key);
-            stopped.count += count(store.stops.count());
-            stopped.waiting += count(store.held.count_behind_stops());
+            stopped.count += count(stops.count());
             if task.deferral.has_keys() {
-                stopped.waiting += store.stops.count_deferred(deferred);
+                stopped.waiting += stops.count_deferred(deferred);
             }
-            for (hash, key, stop) in store.stops.oldest() {
+            for (hash, key, stop) in stops.oldest() {
                 stopped.oldest.push(StoppedKey {
                     since: stop.since,
                     case: stop.case,

@@ -12,16 +12,36 @@ use redrive_core::record::position::Lane;
 use redrive_core::state::guard::KeyHash;
 use redrive_core::state::{Blocker, Blockers, retry_position};
 
+use super::offsets;
 use super::write_ahead::is_redelivery;
 use crate::delivery::ActiveDelivery;
+use crate::state::ordering::KeyOrder;
 use crate::state::ordering::held::orphans::OrphanCheck;
 use crate::state::ordering::store::{KeyStore, was_called};
 
 /// Bounds the entry of a key, which is written whenever one of its retries ends.
 const MAX_LISTED: usize = 32;
 
+/// Makes a waiting record that a scan has found in `lane` known to the order. `None` if it has no key.
+pub(crate) fn adopt(
+    keys: &mut KeyOrder,
+    lane: Lane,
+    mut envelope: Envelope,
+    unconfirmed: &mut OrphanCheck,
+    policy: &Policy,
+) -> Option<()> {
+    let order = &policy.order;
+    let key = keys.key_of(&envelope, order)?;
+    let store = keys.store.as_deref_mut()?;
+    offsets::adopt_retry(store, key, &mut envelope, order);
+    if order.parks() && (lane == Lane::Held || blocks_key(&envelope, policy)) {
+        add_blocker(store, key, &envelope, unconfirmed, order);
+    }
+    Some(())
+}
+
 /// Whether the later records of its key wait for a record in a tier.
-pub(crate) fn blocks_key(envelope: &Envelope, policy: &Policy) -> bool {
+fn blocks_key(envelope: &Envelope, policy: &Policy) -> bool {
     let is_delayed = envelope.life.replay.is_some()
         || envelope
             .foreign
@@ -31,8 +51,7 @@ pub(crate) fn blocks_key(envelope: &Envelope, policy: &Policy) -> bool {
     policy.order.is_strict() || was_called(envelope) || awaits_job_slot
 }
 
-/// Makes a record that a scan has found a blocker of its key.
-pub(crate) fn add(
+fn add_blocker(
     store: &mut KeyStore,
     key: KeyHash,
     envelope: &Envelope,

@@ -66,16 +66,13 @@ fn take_step(task: &mut Task, change: &mut OrderChange, cx: &mut Context<'_>) ->
     let Some(scan) = change.scan.take() else {
         return false;
     };
-    retry_scan::finish(task, &scan);
+    task.order.finish_scan(&scan.unconfirmed);
     take_step(task, change, cx)
 }
 
 fn has_uncommitted_changes(task: &Task) -> bool {
-    let store = task.order.store.as_deref();
-    task.lane(Lane::Held)
-        .is_some_and(|lane| !lane.window.is_empty())
-        || store
-            .is_some_and(|store| store.held.outdated().len() > 0 || store.attempts.has_changes())
+    let held = task.lane(Lane::Held);
+    held.is_some_and(|lane| !lane.window.is_empty()) || task.order.has_unwritten_changes()
 }
 
 pub(crate) fn on_scanned(task: &mut Task, read: RetryScan, cx: &mut Context<'_>) -> Option<()> {

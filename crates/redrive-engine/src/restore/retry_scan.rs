@@ -18,7 +18,7 @@ use redrive_core::worker::read::RetryScan;
 
 use crate::context::Context;
 use crate::lane::LaneTopicState;
-use crate::ordering::{earlier_retries, offsets};
+use crate::ordering::earlier_retries;
 use crate::output::Output;
 use crate::state::order_change::Scan;
 use crate::task::Task;
@@ -29,8 +29,7 @@ const STORED_BYTES: usize = 1 << 20;
 
 /// Whether the task has blockers or waiting records.
 pub(super) fn has_work(task: &Task) -> bool {
-    let store = task.order.store.as_deref();
-    store.is_some_and(|store| store.held.has_keys())
+    task.order.has_waiting_keys()
         || unread_lanes(task).next().is_some()
         || stored_retries(task).next().is_some()
 }
@@ -38,13 +37,10 @@ pub(super) fn has_work(task: &Task) -> bool {
 pub(super) fn begin(task: &mut Task, found: &Restored, cx: &Context<'_>) -> Scan {
     // Under `strict`, the orphan check must still find a retry that was deleted from its tier.
     let may_be_lost = cx.policy.order.is_strict()
-        && task.control.lost.is_some()
+        && task.control.has_loss()
         && !found.mark.is_some_and(|mark| mark.has_stale_blockers());
-    let store = task.order.store.as_deref_mut();
-    let unconfirmed = store.and_then(|store| {
-        let listed = store.held.start_scan();
-        (!may_be_lost && !store.has_unread_tier).then_some(listed)
-    });
+    let keeps_blockers = may_be_lost || task.order.has_unread_tier();
+    let unconfirmed = task.order.start_scan().filter(|_| !keeps_blockers);
     Scan {
         lanes: unread_lanes(task).collect(),
         stored: None,
@@ -104,12 +100,6 @@ pub(super) fn on_stored_read(
     }
 }
 
-pub(super) fn finish(task: &mut Task, scan: &Scan) {
-    if let Some(store) = &mut task.order.store {
-        store.held.remove_unseen(&scan.unconfirmed);
-    }
-}
-
 /// A record without a readable key is left out. It becomes a dead letter, or has no order.
 fn take(
     task: &mut Task,
@@ -118,18 +108,17 @@ fn take(
     record: &Record,
     cx: &Context<'_>,
 ) -> Option<()> {
-    let order = &cx.policy.order;
     let mut envelope = read_waiting(lane, record, cx)?;
     let in_value = record.fields().and_then(|fields| fields.order_key.as_ref());
     envelope.order_key = in_value.and_then(|key| key.name().cloned());
     ingest::join_key(&mut envelope, cx.policy);
-    let key = task.order.key_of(&envelope, order)?;
-    let store = task.order.store.as_deref_mut()?;
-    offsets::adopt_retry(store, key, &mut envelope, order);
-    if order.parks() && (lane == Lane::Held || earlier_retries::blocks_key(&envelope, cx.policy)) {
-        earlier_retries::add(store, key, &envelope, &mut scan.unconfirmed, order);
-    }
-    Some(())
+    earlier_retries::adopt(
+        &mut task.order,
+        lane,
+        envelope,
+        &mut scan.unconfirmed,
+        cx.policy,
+    )
 }
 
 /// `None` for a new replay, which joins its key when it is read.

@@ -83,6 +83,10 @@ impl Control {
         matches!(self.lost_offsets, Some(LostOffsets::Unaccepted(_)))
     }
 
+    pub(crate) const fn has_loss(&self) -> bool {
+        self.lost.is_some()
+    }
+
     pub(crate) const fn set_stored_loss(&mut self, lost: Option<Lost>) {
         self.stored_loss = lost;
     }

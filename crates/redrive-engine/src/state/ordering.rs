@@ -16,7 +16,9 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::status::KeyStatus;
 
+use self::held::orphans::OrphanCheck;
 use self::offsets::OffsetVersions;
+use self::stops::Stops;
 use self::store::KeyStore;
 use self::tails::Tails;
 use crate::delivery::{LaneOffset, Settled};
@@ -184,6 +186,40 @@ impl KeyOrder {
         let prefers_deferral = policy.tenants.is_some()
             && store.held.count() >= policy.deferral.parked.min(per_key / 2);
         store.would_park(key) && (prefers_deferral || !store.has_room(key, per_key))
+    }
+
+    /// Whether any key has blockers or held records.
+    pub(crate) fn has_waiting_keys(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.held.has_keys())
+    }
+
+    /// Returns the blockers that a scan of the tiers must confirm.
+    pub(crate) fn start_scan(&mut self) -> Option<OrphanCheck> {
+        Some(self.store.as_mut()?.held.start_scan())
+    }
+
+    /// Removes the blockers that a scan has not confirmed.
+    pub(crate) fn finish_scan(&mut self, unconfirmed: &OrphanCheck) {
+        if let Some(store) = &mut self.store {
+            store.held.remove_unseen(unconfirmed);
+        }
+    }
+
+    /// Whether blockers or attempted versions have changes that no transaction has taken.
+    pub(crate) fn has_unwritten_changes(&self) -> bool {
+        let store = self.store.as_deref();
+        store.is_some_and(|store| store.held.outdated().len() > 0 || store.attempts.has_changes())
+    }
+
+    pub(crate) fn stops_mut(&mut self) -> Option<&mut Stops> {
+        Some(&mut self.store.as_mut()?.stops)
+    }
+
+    pub(crate) fn held_behind_stops(&self) -> usize {
+        let store = self.store.as_deref();
+        store.map_or(0, |store| store.held.count_behind_stops())
     }
 
     pub(crate) fn has_unread_tier(&self) -> bool {

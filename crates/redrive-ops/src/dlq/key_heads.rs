@@ -82,7 +82,8 @@ impl KeyHeads {
     /// retries from before its order, and its backlog must count once.
     pub(crate) fn by_last_record(&self, named: Vec<(Origin, Head)>) -> BTreeMap<Origin, Backlog> {
         let mut keys = BTreeSet::new();
-        let with_backlog = |(name, head)| Some((name, self.backlog(&head)?.clone()));
+        let with_backlog =
+            |(name, head): (Origin, Head)| Some((name, self.backlog(&head)?.clone()));
         let last_first = named.into_iter().rev().filter_map(with_backlog);
         last_first
             .filter(|(name, backlog): &(Origin, Backlog)| {
