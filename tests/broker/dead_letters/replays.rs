@@ -251,7 +251,8 @@ fn a_replay_stays_within_its_rate_and_can_be_controlled_from_another_process() {
 
 #[test]
 fn a_replay_gets_its_share_of_the_rate_beside_new_records() {
-    let mut incident = Incident::begin(1, |draft| draft);
+    // The new records have the keys of the dead letters, and would overtake them.
+    let mut incident = Incident::begin(1, |draft| draft.order("guard = 'none'"));
     incident.send_dead_letters(1_000);
     incident
         .fixture

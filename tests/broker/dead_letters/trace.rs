@@ -238,7 +238,11 @@ fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
     let pipeline = &incident.fixture.pipeline;
     assert_eq!(
         incomplete,
-        [pipeline.source.as_str(), pipeline.dead_letter.name.as_str()]
+        [
+            pipeline.source.as_str(),
+            pipeline.state.name.as_str(),
+            pipeline.dead_letter.name.as_str()
+        ]
     );
 
     let cancelled = Scan::default();

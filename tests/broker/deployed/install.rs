@@ -92,7 +92,8 @@ fn pods_start_after_the_source_gains_partitions() {
 #[test]
 fn the_scaler_counts_due_records_but_not_waiting_ones() {
     let kafka = Kafka::shared();
-    let draft = draft(kafka);
+    // The records share a key, and each must wait in the tier.
+    let draft = draft(kafka).order("guard = 'none'");
     let release = Release::of(
         &draft.text(kafka),
         &[],

@@ -38,7 +38,7 @@ fn a_mirror_that_continues_after_a_drill_is_recognised() {
 
 #[test]
 fn without_internal_topics_the_records_that_were_retrying_at_since_repeat() {
-    for (order, repeats) in [("", 1), ("while-retrying = 'park'", 2)] {
+    for (order, repeats) in [("guard = 'none'", 1), ("", 2)] {
         let scene = Scene::new(&content_draft().retry("deadline", "'2h'").order(order));
         write(
             scene.test.source(),
