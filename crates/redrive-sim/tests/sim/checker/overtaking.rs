@@ -35,6 +35,8 @@ pub(super) struct Overtaking {
     in_doubt: BTreeSet<RecordOrigin>,
     /// Those that a worker may have seen succeed.
     succeeded: BTreeSet<RecordOrigin>,
+    /// Those whose replay or resend has been called.
+    repeated: BTreeSet<RecordOrigin>,
     /// The end of each source partition when its task last lost its place there.
     reset_at: BTreeMap<i32, i64>,
     /// The records that have ever been overtaken.
@@ -173,6 +175,9 @@ impl Checker {
         };
         if matches!(outcome, Outcome::Done(_)) {
             self.overtaking.succeeded.insert(root);
+        }
+        if delivery.envelope.life.replay.is_some() {
+            self.overtaking.repeated.insert(root);
         }
         if !is_rejected {
             self.note_doubt(root);
@@ -372,10 +377,12 @@ impl Checker {
                 .all(is_harmless)
                 .then_some("no later record is in doubt")
         } else {
-            (self.can_be_searched(cluster, root)
-                && !sent.precedes_reset
-                && later().all(|other| consent.covers(other.offset)))
-            .then_some("the source has no later record that is left out")
+            // Another job may have been faster.
+            let follows = |other: RecordOrigin| {
+                consent.covers(other.offset) && !self.overtaking.repeated.contains(&other)
+            };
+            (self.can_be_searched(cluster, root) && !sent.precedes_reset && later().all(follows))
+                .then_some("the source has no later record that is left out")
         }
     }
 
