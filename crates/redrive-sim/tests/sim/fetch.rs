@@ -7,6 +7,7 @@ use redrive_core::operator::case::{CaseIndex, Step};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition};
 use redrive_core::state::commit_mark::ResumeState;
+use redrive_core::state::has_unordered_retries;
 use redrive_core::worker::event::{LaneStart, Restored};
 use redrive_core::worker::read::{FoundEnd, FoundRecord, LoadedCases, RestoredTask};
 use redrive_engine::Input;
@@ -90,7 +91,11 @@ impl World {
             self.restore_positions(partition, &lanes, false, &mut positioned);
             found.tier_counts = positioned.tier_counts;
         }
-        if self.plan.has_failure_policy() || self.plan.policy.order.is_guarded() {
+        let order = &self.plan.policy.order;
+        // After a reset of the offsets, no mark says under which order the retries were written.
+        found.has_unordered_retries = order.stops_overtaken_replays()
+            && has_unordered_retries(order, mark, found.keys.as_deref(), None);
+        if self.plan.has_failure_policy() || order.is_guarded() || found.has_unordered_retries {
             let end = |place: &TopicPartition| Offset(self.cluster.log(*place).last_stable());
             found.ends = places.iter().map(end).collect();
         }
