@@ -35,7 +35,7 @@ const KEPT: [&str; 8] = [
 ];
 
 /// Which later records of its key an operator lets a replay follow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Consent {
     None,
     /// `--send-overtaken`.

@@ -37,6 +37,8 @@ pub(super) struct Overtaking {
     succeeded: BTreeSet<RecordOrigin>,
     /// Those whose replay or resend has been called.
     repeated: BTreeSet<RecordOrigin>,
+    /// The jobs that have had a call for a key, whose records they must then send to the end.
+    begun: BTreeSet<(TaskKey, Consent)>,
     /// The end of each source partition when its task last lost its place there.
     reset_at: BTreeMap<i32, i64>,
     /// The records that have ever been overtaken.
@@ -73,8 +75,8 @@ struct Sent {
 struct Effect {
     /// How many records had ended by then.
     endings: usize,
-    /// The job that has sent it.
-    job: Option<u64>,
+    /// `None` unless it is a replay or a resend.
+    consent: Option<Consent>,
 }
 
 impl Checker {
@@ -189,11 +191,14 @@ impl Checker {
         let consent = replay.map(|replay| self.overtaking.sent[&replay.id].consent);
         if let Some(consent) = consent {
             self.check_replay_call(cluster, root, &key, consent)?;
+            self.check_not_after_delayed(cluster, root, &key, consent)?;
+            let begun = consent.job().map(|_| (key.clone(), consent));
+            self.overtaking.begun.extend(begun);
         }
         if takes_effect {
             let effect = Effect {
                 endings: self.journal.endings.len(),
-                job: consent.and_then(Consent::job),
+                consent,
             };
             let effects = self.overtaking.effects.entry(key).or_default();
             effects.insert(root, effect);
@@ -221,7 +226,7 @@ impl Checker {
         let mut situation = "replay clear";
         for (&later, effect) in effects.filter(|(other, _)| **other > root) {
             // A job sends its records in order.
-            let is_of_job = effect.job.is_some() && effect.job == consent.job();
+            let is_of_job = consent.job().is_some() && effect.consent == Some(consent);
             if !is_of_job && consents.iter().any(|given| given.covers(later.offset)) {
                 situation = match consent {
                     Consent::Forced => "sent anyway",
@@ -241,6 +246,36 @@ impl Checker {
         }
         self.reached.insert(Situation::Swarm(situation));
         Ok(())
+    }
+
+    /// A delayed record joins its key when it is due, so it can overtake a dead letter with a higher offset.
+    fn check_not_after_delayed(
+        &self,
+        cluster: &Cluster,
+        root: RecordOrigin,
+        key: &TaskKey,
+        consent: Consent,
+    ) -> Result<(), Breach> {
+        if self.policy.due.is_none()
+            || consent.covers(root.offset + 1)
+            || !self.is_tracked(cluster, root)
+        {
+            return Ok(());
+        }
+        let (ended, _) = self.last_own_ending(root).expect("it is tracked");
+        let mut effects = self.overtaking.effects.get(key).into_iter().flatten();
+        let delayed = effects.find(|(other, effect)| {
+            effect.consent.is_none()
+                && effect.endings > ended
+                && self.is_scheduled(cluster, **other)
+        });
+        match delayed {
+            Some((other, _)) => {
+                let detail = format!("{root:?} is replayed after the delayed {other:?}");
+                broken(Invariant::VERSION_NEVER_DECREASES, detail)
+            }
+            None => Ok(()),
+        }
     }
 
     /// Whether a later record took effect behind a success of `root` that a crash or the broker has undone.
@@ -367,6 +402,8 @@ impl Checker {
             Some("it stops its key")
         } else if self.may_precede_delayed(cluster, root, &key) {
             None
+        } else if self.is_promised(cluster, &key, sent) {
+            Some("its job has sent an earlier record, and nothing else is in doubt")
         } else if self.is_tracked(cluster, root) {
             // No job can send a record again that has succeeded meanwhile.
             let is_harmless = |other: RecordOrigin| {
@@ -407,6 +444,18 @@ impl Checker {
             && !self.overtaking.lacks_memory
             && !self.is_scheduled(cluster, root)
             && reset_at.is_none_or(|end| root.offset >= *end)
+    }
+
+    /// Whether the handler would be left with an earlier record of the same resend.
+    fn is_promised(&self, cluster: &Cluster, key: &TaskKey, sent: Sent) -> bool {
+        let Sent { root, consent, .. } = sent;
+        let is_harmless = |other: RecordOrigin| {
+            consent.covers(other.offset) || !self.overtaking.in_doubt.contains(&other)
+        };
+        matches!(self.histories[&root].pass, Pass::Resent(_))
+            && !sent.precedes_reset
+            && self.overtaking.begun.contains(&(key.clone(), consent))
+            && self.later_of_key(cluster, root).all(is_harmless)
     }
 
     /// Whether the source shows a record and all later ones of its key.
