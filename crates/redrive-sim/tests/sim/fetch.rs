@@ -108,6 +108,7 @@ impl World {
         let owner = (self.slots[slot].process(), partition, epoch);
         self.checker.restored.insert(owner, self.now);
         self.checker.note_inherited_doubt(&self.cluster, partition);
+        self.react_to_restore(partition);
         if mark.is_none() || !matches!(found.lanes[Lane::Source.index()], LaneStart::Committed(_)) {
             self.checker.note_reset(&self.cluster, partition);
         }

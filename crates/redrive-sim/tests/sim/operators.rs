@@ -69,6 +69,29 @@ impl World {
         }
     }
 
+    /// Operators replay some open cases just when a task gets a new owner, who has not read anything yet.
+    pub(crate) fn react_to_restore(&mut self, partition: i32) {
+        let features = self.plan.features;
+        if !(features.default_order && features.operators) || self.faults == Faults::Over {
+            return;
+        }
+        let topic = Topic::DeadLetter;
+        let log = self.cluster.log(TopicPartition { topic, partition });
+        let letters = log.data(0, log.end()).map(|(_, letter)| letter);
+        let letters =
+            letters.filter(|letter| self.cluster.counts(letter.by) && is_replayable(letter));
+        for letter in Vec::from_iter(letters.cloned()) {
+            let id = case_id(&letter);
+            let is_open = self
+                .checker
+                .case(&id)
+                .is_some_and(|case| case.state == State::Open);
+            if is_open && self.random.chance(40) && self.reserves_origin(&id) {
+                self.send_dead_letter(letter, Consent::None);
+            }
+        }
+    }
+
     /// The records behind a stopped key get their fates only if every case is resolved.
     fn schedule_resolutions(&mut self, serial: TxnNumber) {
         let letters = self.cluster.written(serial, Topic::DeadLetter);
