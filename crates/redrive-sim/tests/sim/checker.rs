@@ -385,8 +385,9 @@ impl Checker {
             let source = cluster.committed(TopicPartition::lane(Lane::Source, task.partition.0));
             let mark = source.and_then(|known| known.metadata.parse::<CommitMark>().ok());
             changes |= mark.is_some_and(|mark| {
-                (mark.resume, mark.recovery, mark.jobs)
-                    != (task.mark.resume, task.mark.recovery, task.mark.jobs)
+                let parts =
+                    |mark: &CommitMark| (mark.resume, mark.recovery, mark.jobs, mark.parking);
+                parts(&mark) != parts(&task.mark)
             });
             changes |= source
                 .is_some_and(|known| BackloggedTopics::read(&known.metadata) != task.backlogged);

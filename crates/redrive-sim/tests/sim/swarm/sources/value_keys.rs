@@ -36,6 +36,7 @@ pub(crate) fn decode(input: &mut Input) {
     let records = match input {
         Input::Fetched { lane, records, .. } if *lane != Lane::Control => records,
         Input::DeferredLoaded(load) => &mut load.records,
+        Input::RetriesScanned(scan) => &mut scan.records,
         Input::Shutdown(reads) => return reads.iter_mut().for_each(decode),
         _ => return,
     };
