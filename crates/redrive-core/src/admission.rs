@@ -20,7 +20,7 @@ use crate::state::{Attempts, Blockers, SourceOrder};
 use crate::worker::event::Dropped;
 
 pub use intake::{Inspection, Intake};
-pub use latest::{is_current, is_first_delivery};
+pub use latest::{is_current, is_first_delivery, reject_partial_row};
 pub use tombstone::is_in_source_order;
 
 pub mod contiguous;

@@ -62,8 +62,7 @@ pub(super) fn decide(
     if decision != Decision::Admit {
         return decision;
     }
-    if policy.partial_rows
-        && !candidate.is_filtered
+    if !candidate.is_filtered
         && let Some(rejection) = reject_partial_row(policy, envelope, key)
     {
         return rejection;
@@ -128,7 +127,14 @@ fn by_version(
 }
 
 /// A row without some of its columns must not supersede a failed record, which may have them.
-fn reject_partial_row(policy: &Policy, envelope: &Envelope, key: &KeyView<'_>) -> Option<Decision> {
+pub fn reject_partial_row(
+    policy: &Policy,
+    envelope: &Envelope,
+    key: &KeyView<'_>,
+) -> Option<Decision> {
+    if !policy.partial_rows {
+        return None;
+    }
     let order = &policy.order;
     let newest = key.newest.map(|entry| entry.version);
     let failed = key

@@ -297,6 +297,12 @@ impl Versions<'_> {
         }
     }
 
+    /// With `version = "offset"`, the version that a task gives the source record of a replay.
+    pub(super) fn offset_version(&self, task: Partition, record: &Envelope) -> Option<Version> {
+        let base = self.tasks.get(&task)?.offsets.as_ref()?.stored?;
+        Some(base.version(input::offset(record)))
+    }
+
     /// Makes later predictions assume that an admitted record has succeeded.
     pub(super) fn assume_success(&mut self, task: Partition, record: &Envelope) {
         let order = &self.pipeline.policy.order;

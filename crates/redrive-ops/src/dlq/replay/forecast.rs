@@ -218,7 +218,12 @@ impl<'a> Predictor<'a> {
             (_, Some(OffsetOrder::Scanned)) if known.retry.is_some() => {
                 return Err(NoCall::Retrying);
             }
-            (_, Some(OffsetOrder::Scanned)) => Decision::Force,
+            // A worker makes it pending, so only an earlier failure can stop it.
+            (_, Some(OffsetOrder::Scanned)) => {
+                let record = Arc::make_mut(&mut reading.envelope);
+                record.version = self.versions.offset_version(task, record);
+                admission::reject_partial_row(policy, record, &known).unwrap_or(Decision::Force)
+            }
             (Intake::Ready | Intake::Delayed(_), Some(OffsetOrder::Guarded) | None) => {
                 admission::admit(policy, &mut reading.envelope, candidate, &known)
             }
