@@ -227,7 +227,9 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
 #[test]
 fn a_tier_recreated_while_running_is_read_from_the_beginning() {
     let kafka = Kafka::shared();
+    // The records share a key, and would otherwise pass through the tier one at a time.
     let draft = TopologyBuilder::new(kafka, 1)
+        .order("guard = 'none'")
         .tiers(&["1s"])
         .fail("", Some(1), "transient");
     let topology = draft.create(kafka);

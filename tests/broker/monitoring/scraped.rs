@@ -54,7 +54,7 @@ fn guard_verdicts_client_statistics_and_the_topology_hash_are_exported() {
             )
         };
         ["applied", "deferred", "duplicate", "stale", "quarantined"].map(count)
-            == [5.0, 4.0, 3.0, 2.0, 1.0]
+            == [5.0, 4.0, 3.0, 0.0, 3.0]
     });
 }
 

@@ -95,7 +95,7 @@ fn growing_the_input_topic_moves_the_versions_of_its_keys() {
 
 #[test]
 fn an_input_topic_with_unread_records_does_not_grow() {
-    let mut scene = scene_with(1, "");
+    let mut scene = scene_with(1, "guard = 'none'");
     send_revision(&scene, 1);
     work_until(&scene, 1);
     let kafka = scene.test.kafka;
@@ -240,7 +240,7 @@ fn without_internal_topics_a_pipeline_that_parks_is_copied_from_the_beginning() 
 
 #[test]
 fn after_a_failover_a_record_is_traced_once_and_a_resend_warns_of_its_new_key() {
-    let mut scene = scene_with(1, "");
+    let mut scene = scene_with(1, "guard = 'none'");
     send_revision(&scene, 1);
     work_until(&scene, 1);
     mirror(&mut scene, "", |_, _, all| all);

@@ -94,7 +94,7 @@ mod full {
     }
 
     fn assert_retry_copies_are_repaired(offsets: Offsets) {
-        let scene = with_a_tier("");
+        let scene = with_a_tier("guard = 'none'");
         let parts = vec![
             Part::Opposite(scene.test.tier(0).to_owned()),
             Part::Same(scene.test.output().to_owned()),
