@@ -13,6 +13,7 @@ const NONE: [i64; 0] = [];
 struct Scene {
     task: GuardFixture,
     source: Vec<Record>,
+    next_replay: Offset,
 }
 
 impl Scene {
@@ -24,6 +25,7 @@ impl Scene {
         Self {
             task: GuardFixture::new(policy),
             source: Vec::new(),
+            next_replay: Offset(0),
         }
     }
 
@@ -48,7 +50,8 @@ impl Scene {
     }
 
     fn submit(&mut self, mut copy: Record, more: &[(&str, &str)]) {
-        copy.offset = self.task.offsets[&Lane::Replay];
+        copy.offset = self.next_replay;
+        self.next_replay = copy.offset.next();
         copy.headers.extend(more.iter().map(|(name, value)| Header {
             name: HeaderName::new(&format!("redrive-{name}")),
             value: Some(value.to_string().into()),
