@@ -10,6 +10,7 @@ use redrive_core::record::Record;
 use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::record::position::{Lane, Offset, Partition, WriterId};
 use redrive_core::state::Keys;
+use redrive_core::state::compact::CompactMap;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::event::{LaneStart, Restored, Target, Transaction, TransactionResult};
@@ -208,4 +209,18 @@ fn a_blocked_key_is_small_and_counted_also_after_a_restore() {
 fn a_stopped_key_is_small_and_counted_also_after_a_restore() {
     assert_keys_fit("strict", Class::Permanent, 0);
     assert_keys_fit("strict", Class::Permanent, 1);
+}
+
+#[test]
+fn entries_of_any_size_take_at_most_a_tenth_more_than_is_counted() {
+    for length in [40, 700, 1_030, 1_300, 3_000] {
+        let value = vec![0_u8; length];
+        let before = count().bytes;
+        let mut map = CompactMap::<u64, Vec<u8>>::default();
+        for number in 0..5_000_u64 {
+            map.insert(&number.wrapping_mul(0x9e37_79b9_7f4a_7c15), &value);
+        }
+        let measured = count().bytes - before;
+        assert!(measured <= map.bytes() / 10 * 11, "{length}: {measured}");
+    }
 }

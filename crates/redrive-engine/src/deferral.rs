@@ -21,6 +21,7 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::{Offset, TopicName};
 use redrive_core::state::Pause;
+use redrive_core::state::compact::CompactMap;
 use redrive_core::state::deferred::{
     BackloggedTopics, DeferredLoad, DeferredRecords, KeyDigest, LoadFrom, RestoredDeferrals,
     Section,
@@ -86,7 +87,7 @@ pub(crate) struct Deferral {
     next_load: Vec<Offset>,
     lookups: Lookups,
     /// The first records of keys that cannot take more parked records. They are not picked.
-    parked: BTreeMap<Offset, KeyHash>,
+    parked: CompactMap<(KeyHash, Offset), ()>,
     /// The first records of keys that have an owner, whose memory went to other keys. They are not picked.
     displaced: BTreeMap<Offset, KeyHash>,
     pub(crate) postponed: Postponed,
@@ -621,19 +622,40 @@ impl Deferral {
         for (offset, key) in heads {
             self.unpick(offset);
             self.backlogs.get_mut(tenant)?.to_revisit.remove(&offset);
-            self.parked.insert(offset, key);
+            self.parked.insert(&(key, offset), &());
         }
         Some(())
     }
 
-    pub(crate) fn unpark(&mut self, is_parked: impl Fn(KeyHash) -> bool) {
-        let free: Vec<_> = self
-            .parked
-            .extract_if(.., |_, key| !is_parked(*key))
-            .collect();
-        for (offset, _) in free {
-            self.revisit(offset);
+    /// Checks only the `candidates`, if there is such a list. At a worker's limit, every blocked key
+    /// can be parked.
+    pub(crate) fn unpark(
+        &mut self,
+        candidates: Option<Vec<KeyHash>>,
+        is_parked: impl Fn(KeyHash) -> bool,
+    ) {
+        if self.parked.is_empty() {
+            return;
         }
+        let mut free: Vec<(KeyHash, Offset)> = Vec::new();
+        if let Some(keys) = candidates {
+            for key in keys.into_iter().filter(|key| !is_parked(*key)) {
+                let onwards = self.parked.iter_from(&(key, Offset(0)));
+                free.extend(onwards.map(|(at, ())| at).take_while(|(of, _)| *of == key));
+            }
+        } else {
+            free.extend(self.parked.keys().filter(|(key, _)| !is_parked(*key)));
+        }
+        for at in free {
+            if self.parked.remove(&at).is_some() {
+                self.revisit(at.1);
+            }
+        }
+    }
+
+    /// The memory that grows with the blocked keys, and is not part of [`Self::bytes`].
+    pub(crate) const fn parked_bytes(&self) -> usize {
+        self.parked.bytes()
     }
 
     /// Frees the loaded records of a tenant. They are picked again later.
@@ -797,5 +819,31 @@ impl Deferral {
             backlog.passed_over.remove(&offset);
             backlog.to_revisit.insert(offset);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use redrive_core::state::guard::KeyHasher;
+
+    use super::*;
+
+    #[test]
+    fn a_commit_at_the_limit_checks_only_the_parked_keys_that_have_changed() {
+        let key = |number: i64| KeyHasher::new(1).hash(&number.to_be_bytes());
+        let mut deferral = Deferral::default();
+        for number in 0..100 {
+            deferral.parked.insert(&(key(number), Offset(number)), &());
+        }
+        let checks = Cell::new(0);
+        deferral.unpark(Some(vec![key(3), key(4)]), |checked| {
+            checks.set(checks.get() + 1);
+            checked == key(4)
+        });
+        assert_eq!((checks.get(), deferral.parked.len()), (2, 99));
+        deferral.unpark(None, |checked| checked == key(4));
+        assert_eq!(deferral.parked.len(), 1);
     }
 }

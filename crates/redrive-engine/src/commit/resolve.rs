@@ -265,8 +265,10 @@ impl Committer {
             &open.stored,
             &cx.policy.order,
         );
-        task.deferral
-            .unpark(|key| task.order.has_no_room_to_park(key, cx.policy));
+        let candidates = task.order.take_keys_with_room(cx.policy);
+        task.deferral.unpark(candidates, |key| {
+            task.order.has_no_room_to_park(key, cx.policy)
+        });
         source_index::drop_if_idle(&mut task.order, cx.now.mono);
         if !task.order.holds_records() {
             self.garbage.append(&mut committed);

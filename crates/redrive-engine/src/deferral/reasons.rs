@@ -12,6 +12,10 @@ use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
 
 use super::{Backlog, Deferral, SCHEMA_INTERVAL};
 
+/// With more parked keys, their records are estimated from these. They are a random sample, because
+/// keys are in the order of their hashes.
+const MOST_COUNTED_KEYS: usize = 5_000;
+
 /// `stopped_by` says why a tenant gets no call, if it gets none.
 pub(crate) fn count_waiting(
     deferral: &Deferral,
@@ -24,12 +28,20 @@ pub(crate) fn count_waiting(
     for first in deferral
         .parked
         .keys()
-        .filter_map(|position| deferral.stored.get(*position))
+        .take(MOST_COUNTED_KEYS)
+        .filter_map(|(_, position)| deferral.stored.get(position))
     {
         let line = first
             .key
             .map_or(1, |key| deferral.keys.count_from(key, first.offset));
         *parked.entry(first.tenant).or_default() += line;
+    }
+    let [keys, counted] = [deferral.parked.len(), MOST_COUNTED_KEYS]
+        .map(|count| u64::try_from(count).unwrap_or(u64::MAX));
+    if keys > counted {
+        for records in parked.values_mut() {
+            *records = records.saturating_mul(keys) / counted;
+        }
     }
     let mut postponed = u64::try_from(deferral.postponed.len()).unwrap_or(u64::MAX);
     let mut add = |reason, records| counts.add(WaitPlace::Deferred, reason, records);

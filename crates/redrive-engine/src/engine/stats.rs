@@ -143,7 +143,9 @@ impl Engine {
             buffered: lanes.map(LaneState::buffered_bytes).sum(),
             admitted: self.shared.memory.admitted(),
             held: tasks().map(held).sum(),
-            keys: tasks().map(|task| task.order.key_bytes()).sum(),
+            keys: tasks()
+                .map(|task| task.order.key_bytes() + task.deferral.parked_bytes())
+                .sum(),
         }
     }
 

@@ -10,6 +10,7 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Report;
 
 use crate::context::Context;
+use crate::deferral::Deferral;
 use crate::memory::{HoldLimits, KeyUse};
 use crate::outbox::Timer;
 use crate::state::ordering::store::KeyStore;
@@ -33,7 +34,7 @@ pub(crate) fn enforce(tasks: &mut Tasks, changed: Partition, cx: &mut Context<'_
         return cached_per_task;
     };
     if let Some(store) = task.order.store.as_deref_mut() {
-        count(store, cx);
+        count(store, &task.deferral, cx);
     }
     let limits = HoldLimits {
         task_count,
@@ -67,8 +68,9 @@ pub(crate) fn on_removed(removed: &Task, tasks: &Tasks, cx: &mut Context<'_>) {
     }
 }
 
-fn count(store: &mut KeyStore, cx: &mut Context<'_>) {
-    let used = store.key_use();
+fn count(store: &mut KeyStore, deferral: &Deferral, cx: &mut Context<'_>) {
+    let mut used = store.key_use();
+    used.bytes += deferral.parked_bytes();
     let before = std::mem::replace(&mut store.counted, used);
     cx.memory.resize_keys(before, used);
 }
@@ -84,7 +86,7 @@ fn apply(task: &mut Task, limits: HoldLimits, cx: &mut Context<'_>) {
     } else {
         0
     });
-    count(store, cx);
+    count(store, &task.deferral, cx);
     let spare = |limit: usize| limit / SPARE_DIVISOR / limits.task_count;
     let own = store.counted;
     // A contiguous guard keeps reading, because the missing versions may still arrive.

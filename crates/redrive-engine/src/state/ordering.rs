@@ -177,15 +177,26 @@ impl KeyOrder {
         {
             return store.would_park(key);
         }
-        if policy.order.is_strict() {
-            // A deferred record stays in the source, whose retention may end before its wait does.
-            return store.worker_is_full && store.would_park(key);
-        }
-        let per_key = policy.order.held.per_key;
-        // The held records of a stopped tenant would be written once more when they are released.
-        let prefers_deferral = policy.tenants.is_some()
-            && store.held.count() >= policy.deferral.parked.min(per_key / 2);
-        store.would_park(key) && (prefers_deferral || !store.has_room(key, per_key))
+        // Under `strict`, a deferred record stays in the source, whose retention may end before its wait does.
+        let has_room =
+            || policy.order.is_strict() || store.has_room(key, policy.order.held.per_key);
+        store.would_park(key) && (self.has_room_for_no_key(policy) || !has_room())
+    }
+
+    /// The only keys that can have got room to park since the last call. `None` if any can.
+    pub(crate) fn take_keys_with_room(&mut self, policy: &Policy) -> Option<Vec<KeyHash>> {
+        let freed = self.store.as_deref_mut()?.held.take_freed();
+        self.has_room_for_no_key(policy).then_some(freed)
+    }
+
+    fn has_room_for_no_key(&self, policy: &Policy) -> bool {
+        self.store.as_deref().is_some_and(|store| {
+            // The held records of a stopped tenant would be written once more when they are released.
+            let prefers_deferral = policy.tenants.is_some()
+                && !policy.order.is_strict()
+                && store.held.count() >= policy.deferral.parked.min(policy.order.held.per_key / 2);
+            store.worker_is_full || prefers_deferral
+        })
     }
 
     /// Whether any key has blockers or held records.

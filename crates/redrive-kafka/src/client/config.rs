@@ -265,9 +265,9 @@ pub(crate) fn with_log_ends(mut config: ClientConfig) -> ClientConfig {
 pub(crate) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = with_log_ends(lane_consumer(kafka, pipeline));
     // Large enough to hide broker latency. One partition is read at a time, and then the memory is
-    // freed.
+    // freed. The limit in bytes counts only values, and a queued entry takes about 1 kB besides.
     config
-        .set("queued.min.messages", "100000")
+        .set("queued.min.messages", "10000")
         .set("queued.max.messages.kbytes", "16384");
     // An empty fetch response signals the end of the partition, so the broker should not delay it.
     config.set("fetch.wait.max.ms", "10");

@@ -18,8 +18,9 @@ use super::collect::key_of;
 use super::key_format::KeyTopics;
 use super::report::millis;
 
-/// Twenty times the largest page of the API, in about 2 MB.
+/// Twenty times the largest page of the API, in 2 to 4 MB.
 const MOST_NAMES: usize = 10_000;
+const LONGEST_NAME: usize = 256;
 
 const STOP: Slot = (0, 0);
 const BLOCKERS: Slot = (1, 0);
@@ -94,7 +95,8 @@ impl KeyTally {
         let id = id_of(key, logged.partition);
         self.entries.set(&(id, slot), value.as_ref());
         let is_named = self.names.contains_key(&id);
-        if value.is_some() && !is_named && self.names.len() < MOST_NAMES {
+        let has_room = self.names.len() < MOST_NAMES && key.len() <= LONGEST_NAME;
+        if value.is_some() && !is_named && has_room {
             self.names.insert(id, NamedKey::new(key, logged.partition));
         }
         if let Some(named) = self.names.get_mut(&id) {

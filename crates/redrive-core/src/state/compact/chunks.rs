@@ -1,7 +1,7 @@
 //! Sorted byte strings with their values, in chunks like the leaves of a B*-tree.
 //!
-//! A chunk that gets too full or too empty shares its entries with its neighbours. All chunks have one
-//! size, so the allocator can reuse each that is freed, and growth never copies the whole map.
+//! A chunk that gets too full or too empty shares its entries with its neighbours. Chunks of small
+//! entries have one size, so the allocator can reuse each that is freed. Growth never copies the whole map.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -15,6 +15,9 @@ const CHUNK_BYTES: usize = 2_048;
 const MOST_AFTER_SHARING: usize = CHUNK_BYTES / 16 * 15;
 /// Three chunks with this much fit into two.
 const LEAST: usize = CHUNK_BYTES / 5 * 3;
+
+/// Larger entries cannot fill a chunk evenly.
+const LARGE_ENTRY_BYTES: usize = CHUNK_BYTES / 8;
 
 #[derive(Clone, Default)]
 pub(super) struct Chunks {
@@ -153,7 +156,10 @@ impl Chunks {
                 |entry: &Entry<'_>| entry.place.start < wanted && entry.place.end <= CHUNK_BYTES;
             let last = entries(rest).take_while(fits).last();
             let (taken, left) = rest.split_at(last.map_or(first.place.end, |last| last.place.end));
-            let mut chunk = Vec::with_capacity(capacity.max(taken.len()));
+            // The rest of such a chunk would stay empty.
+            let is_large = |entry: Entry<'_>| entry.place.len() > LARGE_ENTRY_BYTES;
+            let is_exact = entries(taken).chain(entries(left).take(1)).any(is_large);
+            let mut chunk = Vec::with_capacity(if is_exact { taken.len() } else { capacity });
             chunk.extend_from_slice(taken);
             let start = first_start.take().unwrap_or_else(|| first.key.into());
             self.by_start.insert(start, chunk);

@@ -266,6 +266,17 @@ impl Unpack for CaseId {
     }
 }
 
+/// The value of a map that is a set.
+impl Pack for () {
+    fn pack(&self, _: &mut Writer<'_>) {}
+}
+
+impl Unpack for () {
+    fn unpack(_: &mut Reader<'_>) -> Option<Self> {
+        Some(())
+    }
+}
+
 impl<T: Pack> Pack for Option<T> {
     fn pack(&self, to: &mut Writer<'_>) {
         to.put(&self.is_some());

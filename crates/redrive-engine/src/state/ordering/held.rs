@@ -157,6 +157,11 @@ impl KeyState {
         last.is_some_and(|(_, record)| !matches!(record.stage, HeldStage::Released(_)))
     }
 
+    /// Whether a new record would be parked, even if the key is not stopped.
+    pub(super) fn parks_arrivals(&self) -> bool {
+        self.blockers.has_retries() || self.has_unreleased()
+    }
+
     /// Whether a released record follows one that is held again.
     pub(crate) fn has_unreleased_before(&self, position: i64) -> bool {
         let previous = self.records.range(..position).next_back();
@@ -465,6 +470,11 @@ impl HeldRecords {
     /// It is forgotten while the key has no records and no blockers.
     pub(super) fn set_stopped(&mut self, key: KeyHash, is_stopped: bool) {
         self.keys.change(key, |state| state.is_stopped = is_stopped);
+    }
+
+    /// Includes every key that has stopped parking new records since the last call.
+    pub(crate) fn take_freed(&mut self) -> Vec<KeyHash> {
+        std::mem::take(&mut self.keys.freed)
     }
 
     /// Lets keys that only wait take this much more memory, which makes them faster to use.

@@ -202,8 +202,7 @@ impl KeyStore {
     /// Whether a new record of a key would be parked.
     pub(crate) fn would_park(&self, key: KeyHash) -> bool {
         let state = self.held.get(key);
-        state.is_some_and(|state| state.blockers.has_retries() || state.has_unreleased())
-            || self.stops.contains(key)
+        state.is_some_and(|state| state.parks_arrivals()) || self.stops.contains(key)
     }
 
     /// Whether one more record may be held behind a key that holds at most `per_key`.

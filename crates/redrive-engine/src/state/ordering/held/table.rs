@@ -36,6 +36,8 @@ pub(super) struct KeyTable {
     least_unpacked_bytes: usize,
     records: usize,
     records_behind_stops: usize,
+    /// The keys that a change has left without a retry and without an unreleased record.
+    pub(super) freed: Vec<KeyHash>,
     /// Keys at their limit of held records. Records that are already in the window are still held.
     full: BTreeSet<KeyHash>,
     /// That limit; `None` if the source never pauses for it.
@@ -84,6 +86,9 @@ impl KeyTable {
 
         let result = change(&mut state);
 
+        if !state.parks_arrivals() {
+            self.freed.push(key);
+        }
         self.records += state.records.len();
         self.records_behind_stops += records_behind_stop(&state);
         if self.per_key.is_some_and(|most| state.records.len() >= most) {

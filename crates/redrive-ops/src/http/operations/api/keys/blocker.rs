@@ -87,15 +87,23 @@ impl KeyBlockers {
         }
         // A closed case can still block its key. The last case of a record replaces earlier ones.
         let filter = FilterArgs::default().read(&State::ALL, client.now())?;
+        // A stop names its case exactly, and the oldest stops have the first dead letters.
+        let are_stops = keys.iter().all(|key| key.dead.is_none());
+        let mut missing = dead.clone();
         CaseReader::new(client).scan(&filter, |letter| {
             if let Some(address) = address_in(&dead, &letter) {
+                missing.remove(&address);
                 let blocker = KeyBlocker {
                     case: Some(letter.id.to_string()),
                     ..KeyBlocker::of(reader, &letter, reader.view(&letter, Redaction::Hidden))
                 };
                 self.0.insert(address, blocker);
             }
-            ControlFlow::Continue(())
+            if are_stops && missing.is_empty() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         })
     }
 
