@@ -219,6 +219,22 @@ impl Checker {
         Ok(consumed)
     }
 
+    /// Under `strict`, a record that was taken back is held without its attempt, and can be given up.
+    fn is_given_up_after_call(
+        &self,
+        cluster: &Cluster,
+        root: RecordOrigin,
+        fate: &Written,
+    ) -> bool {
+        let is_given_up = fate.dead.iter().any(|(place, offset)| {
+            let letter = cluster.log(*place).at(*offset).expect("it was written");
+            lineage::text(&letter.record.headers, "redrive-reason") == Some("predecessor-dead")
+        });
+        let key = || self.task_key(cluster, root).map(|(_, key)| key);
+        Exemption::RejectedOutput
+            .covers(is_given_up && self.may_be_reevaluated(cluster, root.place, key()))
+    }
+
     /// Checks that a record has exactly one fate, and that it matches the handler's response.
     fn check_fate(
         &mut self,
@@ -258,6 +274,7 @@ impl Checker {
                 || !Exemption::SuccessUndone
                     .covers(is_late && self.may_be_reevaluated(cluster, source.place, key()))
         });
+        let answer = answer.filter(|_| !self.is_given_up_after_call(cluster, source, fate));
         let consumed = &Consumed {
             answer,
             ..*consumed

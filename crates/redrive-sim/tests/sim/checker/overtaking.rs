@@ -441,6 +441,7 @@ impl Checker {
         let reset_at = self.overtaking.reset_at.get(&root.place.partition);
         self.policy.order.mode == OrderMode::Key
             && is_in_turn
+            && !self.rejected_outputs.contains(&root)
             && !self.overtaking.lacks_memory
             && !self.is_scheduled(cluster, root)
             && reset_at.is_none_or(|end| root.offset >= *end)
