@@ -285,7 +285,6 @@ pub(crate) fn range_consumer(
     let mut config = state_consumer(kafka, pipeline);
     config
         .set("auto.offset.reset", "earliest")
-        .set("queued.min.messages", "20000")
         .set("queued.max.messages.kbytes", "8192");
     if isolation == Isolation::Uncommitted {
         config.set("isolation.level", "read_uncommitted");
