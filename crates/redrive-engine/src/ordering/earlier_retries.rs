@@ -64,6 +64,10 @@ fn add_blocker(
     if state.is_some_and(|state| state.blockers.waits(&origin)) {
         return;
     }
+    // It has not had its turn. As a blocker, it would be called although a later record has overtaken it.
+    if envelope.life.replay.is_some() && !was_called(envelope) {
+        return;
+    }
     let is_countable = store.may_count(envelope);
     let name = order.key_of(envelope);
     store.held.correct_blockers(key, name, |blockers| {

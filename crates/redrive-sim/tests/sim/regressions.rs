@@ -332,4 +332,7 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     2_000_007_919,
     // A verification took each token of a stopped tenant, and its record was deferred before the next.
     5_000_000_124,
+    // After an offset reset, a stored replay became a blocker of its key, and was called although overtaken.
+    5_000_010_337,
+    5_000_010_668,
 ];
