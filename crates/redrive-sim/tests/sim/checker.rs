@@ -39,7 +39,7 @@ use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, WriterId};
 use redrive_core::state::LanePosition;
-use redrive_core::state::commit_mark::{CommitMark, ResumeState};
+use redrive_core::state::commit_mark::{CommitMark, Parking, ResumeState};
 use redrive_core::state::deferred::BackloggedTopics;
 use redrive_core::state::guard::Version;
 use redrive_core::state::job_slots::JobSlotId;
@@ -235,8 +235,8 @@ pub(crate) struct Checker {
     pub(crate) reached: Reached,
     /// Skips the checks that read all open records after every commit.
     pub(crate) skips_scans: bool,
-    /// The backlogged topics in the last transaction of each owner.
-    backlogged: BTreeMap<Ownership, BackloggedTopics>,
+    /// The backlogged topics and the order of the retries in the last transaction of each owner.
+    last_marks: BTreeMap<Ownership, (BackloggedTopics, Option<Parking>)>,
 }
 
 pub(super) fn broken<T>(id: Invariant, detail: String) -> Result<T, Breach> {
@@ -283,7 +283,7 @@ impl Checker {
             longest_delay: Duration::ZERO,
             reached: Reached::new(),
             skips_scans: false,
-            backlogged: BTreeMap::new(),
+            last_marks: BTreeMap::new(),
             recommitted: BTreeMap::new(),
             restored: BTreeMap::new(),
             opened: BTreeMap::new(),
@@ -392,8 +392,9 @@ impl Checker {
             changes |= source
                 .is_some_and(|known| BackloggedTopics::read(&known.metadata) != task.backlogged);
             // The group may not show the previous transaction's metadata yet.
-            let previous = self.backlogged.insert(holding, task.backlogged.clone());
-            changes |= previous.is_some_and(|previous| previous != task.backlogged);
+            let current = (task.backlogged.clone(), task.mark.parking);
+            let previous = self.last_marks.insert(holding, current.clone());
+            changes |= previous.is_some_and(|previous| previous != current);
             // Another client has overwritten the count of deferred records, or the loss.
             changes |= mark.is_none() && (task.mark.deferred.is_some() || task.mark.lost.is_some());
             // An owner commits before its first call, even if nothing changed since the previous

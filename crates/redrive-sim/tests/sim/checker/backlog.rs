@@ -9,6 +9,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::versions::order_key;
 use super::versions::TaskKey;
@@ -28,6 +29,12 @@ impl Checker {
     pub(super) fn backlog_requested(&mut self, key: TaskKey) {
         let held = self.holds.of_key(&key).collect();
         self.backlogs.seen.entry(key).or_insert(held);
+    }
+
+    /// Whether the key of a record was stopped by a rejected output, when its call may have begun.
+    fn may_have_been_called(&self, cluster: &Cluster, root: RecordOrigin) -> bool {
+        let key = self.task_key(cluster, root).map(|(_, key)| key);
+        self.may_be_reevaluated(cluster, root.place, key)
     }
 
     /// Checks a transaction whose fates are taken.
@@ -50,6 +57,7 @@ impl Checker {
             if let Some(root) = output
                 .origin
                 .filter(|root| self.backlogs.doomed.contains(root))
+                && !Exemption::RejectedOutput.covers(self.may_have_been_called(cluster, root))
             {
                 let detail = format!("{root:?} is handled although it was given up");
                 return broken(Invariant::ONE_FATE_PER_RECORD, detail);
@@ -62,7 +70,9 @@ impl Checker {
                 continue;
             }
             let original = cluster.log(root.place).at(root.offset);
-            let key = original.and_then(|stored| order_key(&self.policy.order, &stored.record));
+            // With `sources`, only the copy of another producer's record names the topic in its key.
+            let keyed = original.filter(|_| root.place.topic == Topic::Source);
+            let key = order_key(&self.policy.order, &keyed.unwrap_or(letter).record);
             let Some(key) = key else {
                 continue;
             };
