@@ -185,9 +185,6 @@ pub(super) const SEEDS: &[u64] = &[
     4_034_002_430,
     // Two producers that wrote one key in the same millisecond were taken to have an order.
     4_034_000_244,
-    // After a rewind, a replay that waited for its tenant counted as the retry of its key, and was not checked.
-    5_000_010_337,
-    5_000_010_605,
 ];
 
 /// These seeds take long, so the full tier runs them.
@@ -334,5 +331,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_000_124,
     // After an offset reset, a stored replay became a blocker of its key, and was called although overtaken.
     5_000_010_337,
+    5_000_010_605,
     5_000_010_668,
 ];
