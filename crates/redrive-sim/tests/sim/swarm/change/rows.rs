@@ -78,7 +78,14 @@ impl Rows {
     /// No row is older than an ordered record whose output is committed. That holds for a handler that
     /// overwrites, and for one that writes only higher versions.
     pub(super) fn check(&self, world: &World) -> Result<(), Finding> {
-        let succeeded = succeeded(world)?;
+        let mut succeeded = succeeded(world)?;
+        // A stopped key ends the run, possibly before the records of an undone commit have been repeated.
+        if world.changes.needs_operator && world.tears_commits() {
+            succeeded.retain(|root| {
+                let committed = world.cluster.committed(root.place);
+                committed.is_some_and(|committed| root.offset < committed.offset)
+            });
+        }
         for (key, writes) in &self.writes {
             let counts = |write: &&Write| {
                 self.ordered.contains(&write.root) && succeeded.contains(&write.root)
