@@ -194,6 +194,11 @@ pub(super) fn on_settled(
             tails.withdraw(key);
         }
         _ if pending.is_filtered || *fate == Disposition::Filtered => tails.withdraw(key),
+        // The replay of a stop passes the earlier records of its job, so it does not follow them.
+        (_, EffectStatus::MayBeApplied) if is_replay && cx.policy.order.is_strict() => {
+            tails.raise(key, offset);
+            tails.remove_before(key, offset);
+        }
         (_, EffectStatus::Inherited | EffectStatus::MayBeApplied) => tails.raise(key, offset),
     }
 }

@@ -129,20 +129,12 @@ fn every_invariant_holds_under_every_seed() {
         counts.handled,
         counts.records as f64 / took,
     );
-    let mut missing = coverage::expected();
-    missing.retain(|situation| !totals.reached.contains_key(situation));
-    if suite::selected(1).is_some() {
-        assert_reached(&[&totals], missing);
-    } else {
-        // Only a few seeds reach these, so each has its own.
-        let rare = missing
-            .into_iter()
-            .map(|situation| (situation, 1..SEEDS + 1));
-        pinned::assert_revealed("rare-situations", rare, |situation, seed| {
-            let passed = run(seed, None, None).unwrap_or_else(|failure| panic!("{failure}"));
-            passed.reached.contains(situation)
-        });
-    }
+    suite::assert_reached_or_pinned(
+        "rare-situations",
+        &totals,
+        coverage::expected(),
+        1..SEEDS + 1,
+    );
     assert_enough_faults(&totals);
 }
 
@@ -196,7 +188,14 @@ fn out_of_order_commits_hold_under_every_seed() {
         totals.seeds,
         counts.collect::<Vec<_>>().join(", "),
     );
-    assert_reached(&[&totals], coverage::expected_out_of_order());
+    let with_operators =
+        redrive_sim::out_of_order::FIRST_SEED + redrive_sim::operators::FIRST_SEED - 1;
+    suite::assert_reached_or_pinned(
+        "rare-out-of-order",
+        &totals,
+        coverage::expected_out_of_order(),
+        with_operators..with_operators + SEEDS,
+    );
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::coverage::Situation;
-use super::run::{Totals, run_all};
+use super::pinned;
+use super::run::{Totals, run, run_all};
 use super::{
     SEEDS, batches, failure_policy, hashes, number_from, operators, out_of_order, runtime_inputs,
     versions,
@@ -124,6 +125,27 @@ impl Suite {
         }
         totals
     }
+}
+
+/// Like [`assert_reached`]. A situation that the gate's seeds miss has a seed of its own, from `seeds`, in
+/// `pinned/NAME.txt`.
+pub(crate) fn assert_reached_or_pinned(
+    name: &str,
+    totals: &Totals,
+    expected: impl IntoIterator<Item = Situation>,
+    seeds: Range<u64>,
+) {
+    if selected(1).is_some() {
+        return assert_reached(&[totals], expected);
+    }
+    let rare = expected
+        .into_iter()
+        .filter(|situation| !totals.reached.contains_key(situation))
+        .map(|situation| (situation, seeds.clone()));
+    pinned::assert_revealed(name, rare, |situation, seed| {
+        let passed = run(seed, None, None).unwrap_or_else(|failure| panic!("{failure}"));
+        passed.reached.contains(situation)
+    });
 }
 
 /// Checks that some seed reaches each situation, unless the environment selects only a few seeds.

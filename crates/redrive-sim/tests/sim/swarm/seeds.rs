@@ -7,13 +7,14 @@ use std::ops::Range;
 use std::path::Path;
 
 use redrive_core::config::policy::OrderMode;
+use redrive_sim::swarm::FIRST_RECORDED_SEED;
 
 use super::{FIRST_SEED, completeness};
 use crate::coverage::Situation;
 use crate::plan::Plan;
 use crate::planted_bugs::Bug;
 use crate::run::{Totals, run, run_all};
-use crate::suite::{assert_reached, selected};
+use crate::suite::{assert_reached_or_pinned, selected};
 use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
@@ -95,7 +96,9 @@ fn every_check_holds_for_any_subset_of_settings() {
     }
     let totals = run_seeds(selected(1).unwrap_or(0..IN_GATE));
     let expected = SITUATIONS.map(Situation::Swarm).into_iter();
-    assert_reached(&[&totals], expected.chain(completeness::expected()));
+    let expected = expected.chain(completeness::expected());
+    let seeds = FIRST_RECORDED_SEED..FIRST_RECORDED_SEED + SEEDS;
+    assert_reached_or_pinned("rare-swarm", &totals, expected, seeds);
 }
 
 #[test]
