@@ -19,7 +19,7 @@ use redrive_testkit::allocator::count;
 /// A unique id would be one more allocation.
 const TOPOLOGY: &str = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.work]\nsource = 'in'\noutput = 'out'\n\
                         start = 'latest'\nretry.tiers = ['5s']\nhandler.passthrough = {}\n\
-                        identity.default-id = 'origin'";
+                        order = 'none'\nidentity.default-id = 'origin'";
 
 fn record(offset: i64) -> Record {
     let bytes = Bytes::from(offset.to_string());
