@@ -86,6 +86,8 @@ fn good_records_pass_a_burst_that_is_longer_than_the_window() {
 #[test]
 fn a_handler_that_fails_once_for_each_record_gets_all_of_them() {
     let row = Scenario {
+        // In order, the retries of one key would run one after another.
+        defaults: "order = 'none'",
         records: 200,
         tiers: SHORT_TIERS,
         ..Scenario::new(Who::FirstAttempts, How::Status(503), Backlog)
