@@ -91,8 +91,12 @@ fn apply(task: &mut Task, limits: HoldLimits, cx: &mut Context<'_>) {
     let own = store.counted;
     // A contiguous guard keeps reading, because the missing versions may still arrive.
     let can_pause = store.mode.parks();
-    let lacks_memory =
-        can_pause && limits.is_out_of_memory && own.bytes > spare(cx.memory.keys_limit());
+    // A backlog that was given up takes memory until its deferred records are read, which a pause prevents.
+    let needs_source = store.held.has_only_given_up() && store.stops.is_empty();
+    let lacks_memory = can_pause
+        && !needs_source
+        && limits.is_out_of_memory
+        && own.bytes > spare(cx.memory.keys_limit());
     let holds_too_many = store.held.is_full()
         || limits.has_most_records && own.records > spare(cx.policy.order.held.per_worker);
     let is_at_limit = lacks_memory || can_pause && holds_too_many && !limits.can_defer;

@@ -333,4 +333,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_010_337,
     5_000_010_605,
     5_000_010_668,
+    // The mark of a backlog that was given up filled the memory, so its deferred records were never read.
+    5_000_011_230,
 ];

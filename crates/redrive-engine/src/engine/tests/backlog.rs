@@ -4,6 +4,7 @@ use super::cases::{change, close, request};
 use super::guard_fixture::{GuardFixture, as_record, as_resend, contiguous, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::strict::{stopped, stops, strict};
+use super::tenants::task;
 use super::*;
 use redrive_core::operator::control::Command;
 use redrive_core::record::HeaderName;
@@ -176,6 +177,23 @@ fn deferred_records_are_given_up_too_but_not_those_that_are_deferred_later() {
         (given_up(&fixture), fixture.effects()),
         (vec![1, 2, 3, 4, 5], vec![6, 7])
     );
+    assert!(has_no_marks(&fixture));
+}
+
+#[test]
+fn a_backlog_whose_mark_fills_the_memory_is_finished() {
+    let mut fixture = overfull();
+    let copy = cancel_with_backlog(&mut fixture);
+    fixture.fetch(Lane::Replay, copy);
+    fixture.run(echo_offset);
+    assert_eq!(given_up(&fixture), [1, 2]);
+
+    fixture.deferred = task(&mut fixture.worker).deferral.stored().clone();
+    fixture.source_end = Offset(6);
+    fixture.policy.memory_bytes = Some(1);
+    fixture.reassign();
+    run_with_loads(&mut fixture);
+    assert_eq!(given_up(&fixture), [1, 2, 3, 4, 5]);
     assert!(has_no_marks(&fixture));
 }
 

@@ -274,6 +274,11 @@ impl HeldRecords {
         self.keys.get(key)?.blockers.given_up.clone()
     }
 
+    /// Whether there are keys, and all that they have left are deferred records that were given up.
+    pub(crate) fn has_only_given_up(&self) -> bool {
+        self.has_keys() && !self.keys.has_waiting_key()
+    }
+
     /// Lowers the bounds of what a key has given up to the records that a restore has found.
     /// `deferred_through` returns its last deferred record up to an offset.
     pub(crate) fn trim_given_up(

@@ -36,6 +36,8 @@ pub(super) struct KeyTable {
     least_unpacked_bytes: usize,
     records: usize,
     records_behind_stops: usize,
+    /// How many keys have held records or a record in a tier.
+    waiting: usize,
     /// The keys that a change has left without a retry and without an unreleased record.
     pub(super) freed: Vec<KeyHash>,
     /// Keys at their limit of held records. Records that are already in the window are still held.
@@ -83,6 +85,7 @@ impl KeyTable {
             unpacked.unwrap_or_else(|| Box::new(self.packed.get(&key).unwrap_or_default()));
         self.records -= state.records.len();
         self.records_behind_stops -= records_behind_stop(&state);
+        self.waiting -= usize::from(is_waiting(&state));
 
         let result = change(&mut state);
 
@@ -91,6 +94,7 @@ impl KeyTable {
         }
         self.records += state.records.len();
         self.records_behind_stops += records_behind_stop(&state);
+        self.waiting += usize::from(is_waiting(&state));
         if self.per_key.is_some_and(|most| state.records.len() >= most) {
             self.full.insert(key);
         } else {
@@ -134,6 +138,10 @@ impl KeyTable {
 
     pub(super) const fn records_behind_stops(&self) -> usize {
         self.records_behind_stops
+    }
+
+    pub(super) const fn has_waiting_key(&self) -> bool {
+        self.waiting > 0
     }
 
     pub(super) fn has_full_key(&self) -> bool {
@@ -213,6 +221,10 @@ fn can_pack(state: &KeyState) -> bool {
 
 fn unpacked_bytes(state: &KeyState) -> usize {
     UNPACKED_KEY_BYTES + state.name.len() + state.records.len() * UNPACKED_RECORD_BYTES
+}
+
+fn is_waiting(state: &KeyState) -> bool {
+    !state.records.is_empty() || state.blockers.in_tiers() || state.committed.in_tiers()
 }
 
 fn records_behind_stop(state: &KeyState) -> usize {
