@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::ControlFlow;
 
 use self::source::DeferredSource;
 use crate::client::PipelineClient;
@@ -263,6 +264,7 @@ impl<'a> PendingRecords<'a> {
         self.scan_current(selection, action, |pending| {
             unmatched.remove(&pending.name);
             each(pending);
+            ControlFlow::Continue(())
         })?;
         if unmatched.is_empty() {
             return Ok(Vec::new());
@@ -272,7 +274,10 @@ impl<'a> PendingRecords<'a> {
         if !moved.is_empty() {
             let mut unnamed = selection.clone();
             unnamed.terms.cases.clear();
-            self.scan_current(&unnamed, action, |pending| moved.offer(pending))?;
+            self.scan_current(&unnamed, action, |pending| {
+                moved.offer(pending);
+                ControlFlow::Continue(())
+            })?;
         }
         for current in moved.resolve(&mut unmatched)? {
             if !passed.contains(&current.name) {
@@ -288,12 +293,13 @@ impl<'a> PendingRecords<'a> {
         Ok([self.client.pipeline.tiers.clone(), removed].concat())
     }
 
-    /// Like [`Self::scan`], but a name selects only the record that waits under it now.
-    fn scan_current(
+    /// Like [`Self::scan`], but a name selects only the record that waits under it now. A break
+    /// at a record of a tier ends the scan. The deferred records come last, and are read to their end.
+    pub(crate) fn scan_current(
         &self,
         selection: &PendingSelection,
         action: Option<PendingAction>,
-        mut each: impl FnMut(PendingRetry),
+        mut each: impl FnMut(PendingRetry) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         let PendingSelection { terms, lane } = selection;
         let of_case = [&terms.state, &terms.owner, &terms.replayed_by];
@@ -326,19 +332,24 @@ impl<'a> PendingRecords<'a> {
             .iter()
             .filter(|tier| lane.is_none_or(|lane| lane == tier.label))
         {
-            self.scan_tier(tier, (&names, filter), &withdrawn, &mut each)?;
+            let flow = self.scan_tier(tier, (&names, filter), &withdrawn, &mut each)?;
+            if flow.is_break() {
+                return Ok(());
+            }
         }
-        self.scan_deferred(selection, action, (&names, filter), each)
+        self.scan_deferred(selection, action, (&names, filter), |pending| {
+            let _ = each(pending);
+        })
     }
 
-    /// Passes the selected records that wait in one tier to `each`.
+    /// Passes the selected records that wait in one tier to `each`, until it breaks.
     fn scan_tier(
         &self,
         tier: &Tier,
         (names, filter): (&[Origin], &Filter),
         withdrawn: &BTreeMap<Partition, Withdrawn>,
-        mut each: impl FnMut(PendingRetry),
-    ) -> Result<(), DlqError> {
+        mut each: impl FnMut(PendingRetry) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, DlqError> {
         let topic = &tier.topic.name;
         let label = TopicName::new(&tier.label);
         let named = |task| {
@@ -358,14 +369,15 @@ impl<'a> PendingRecords<'a> {
                 narrow(range, named(range.partition));
             }
         }
-        self.client.logs.read_all(&ranges, |task, record| {
+        let mut flow = ControlFlow::Continue(());
+        self.client.logs.read(&ranges, |task, record| {
             let offset = record.offset;
             let lane_due = record.timestamp.plus(tier.delay);
             if committed
                 .get(&task)
                 .is_some_and(|progress| progress.is_committed(offset))
             {
-                return;
+                return ControlFlow::Continue(());
             }
             let letter = DeadLetter::new(topic, task, record);
             let is_gone = withdrawn.get(&task).is_some_and(|notes| {
@@ -379,15 +391,16 @@ impl<'a> PendingRecords<'a> {
                     .parsed(&name::DUE)
                     .map_or(lane_due, Timestamp::from_millis)
                     .max(lane_due);
-                each(PendingRetry {
+                flow = each(PendingRetry {
                     name: origin_of(&label, task, &letter.record),
                     kind: PendingKind::InTier,
                     due,
                     letter,
                 });
             }
+            flow
         })?;
-        Ok(())
+        Ok(flow)
     }
 
     /// `names` and `filter` are the parsed terms of the selection.

@@ -71,14 +71,22 @@ impl KeyBlockers {
         let records = PendingRecords::new(client);
         let reader = RecordReader::new(client);
         if !waiting.is_empty() {
-            records.scan(&PendingSelection::default(), None, |pending| {
+            // The keys that have waited longest mostly have the first records of a tier.
+            let mut missing = waiting.clone();
+            records.scan_current(&PendingSelection::default(), None, |pending| {
                 if let Some(address) = address_in(&waiting, &pending.letter) {
+                    missing.remove(&address);
                     let view = records.view(&pending, Redaction::Hidden);
                     let blocker = KeyBlocker {
                         next_attempt_at: Some(pending.due.as_millis()),
                         ..KeyBlocker::of(reader, &pending.letter, view)
                     };
                     self.0.insert(address, blocker);
+                }
+                if missing.is_empty() {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
                 }
             })?;
         }
