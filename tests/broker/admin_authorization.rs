@@ -160,8 +160,9 @@ pub(crate) fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u
 pub(crate) fn exchange_text(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, String) {
     let mut connection = TcpStream::connect(at.address()).unwrap();
     let mut response = String::new();
+    // A scan can take many times as long as any other step of a test.
     connection
-        .set_read_timeout(Some(crate::size::wait_timeout()))
+        .set_read_timeout(Some(7 * crate::size::wait_timeout()))
         .unwrap();
     let request = format!(
         "{what} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",

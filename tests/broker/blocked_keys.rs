@@ -14,6 +14,9 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
+/// Stands for the code of a release build. It is what the budget reserves for a whole idle process.
+const RELEASE_CODE_MIB: u32 = 32;
+
 /// One partition, whose records all fail and then wait for longer than the test.
 struct Outage {
     test: TestPipeline,
@@ -70,9 +73,13 @@ impl Outage {
         let (status, list) = self.port.call("ada", &request, &json!({ "rows": 50 }));
         assert_eq!(status, 200, "{list}");
         assert_eq!(list["keys"].as_array().unwrap().len(), 50);
-        let peak_mib = status_kib(process.id(), "VmHWM:").unwrap().unwrap() >> 10;
-        println!("peak RSS {peak_mib} MiB of {} MiB", self.budget_mib);
-        assert!(peak_mib <= self.budget_mib * 6 / 5);
+        let mut keys = list["keys"].as_array().unwrap().iter();
+        assert!(keys.all(|key| key["blocker"].is_object()), "{list}");
+        let mib = |field| status_kib(process.id(), field).unwrap().expect(field) >> 10;
+        // The code of a debug build alone takes more than a quarter of the budget.
+        let data_mib = mib("VmHWM:") - mib("RssFile:");
+        println!("peak RSS without code: {data_mib} MiB");
+        assert!(data_mib + RELEASE_CODE_MIB <= self.budget_mib * 6 / 5);
         50 + list["more"].as_i64().unwrap()
     }
 }

@@ -31,7 +31,11 @@ pub(super) const THREADS: usize = MAX_CONCURRENT + MAX_SCANS + MAX_URGENT + 2;
 /// How long a scan waits for another one to end.
 const SCAN_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// With the wait, a scan ends before the default read timeout of most proxies, which is 60 s.
+#[cfg(not(feature = "test-util"))]
 const SCAN_TIME_LIMIT: Duration = Duration::from_secs(50);
+/// Tests run unoptimised code on busy machines, and must not depend on its speed.
+#[cfg(feature = "test-util")]
+const SCAN_TIME_LIMIT: Duration = Duration::from_secs(600);
 
 /// The maximum number of unauthenticated requests audited per minute, so that they cannot flood the
 /// audit topic.
