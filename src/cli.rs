@@ -51,6 +51,7 @@ mod page;
 mod pause;
 mod pending;
 mod per_pipeline;
+mod pipeline_arg;
 mod repair;
 mod response;
 mod resume;

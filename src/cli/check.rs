@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::cli::check::footprint::TopicSummary;
 use crate::cli::check::lines::Lines;
 use crate::cli::per_pipeline::PerPipeline;
-use crate::cli::pipeline_of;
+use crate::cli::pipeline_arg::{PipelineArg, all_by_default};
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::classify::Classified;
 use redrive_core::record::class::{Class, Reason, Verdict};
@@ -41,6 +41,7 @@ mod unwrap;
 
 /// Validate a topology file, and print its errors or a summary
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("pipeline_name", all_by_default))]
 pub(crate) struct CheckArgs {
     /// Explain the class, rule and retry schedule for a call result, e.g. 'status=429
     /// retry-after=90'
@@ -52,9 +53,8 @@ pub(crate) struct CheckArgs {
     /// retry progress.
     #[arg(long, value_name = "PARTS")]
     explain: Option<explain::ExplainQuery>,
-    /// Limit --explain to this pipeline
-    #[arg(long, value_name = "PIPELINE", requires = "explain")]
-    pipeline: Option<String>,
+    #[command(flatten)]
+    pipeline: PipelineArg,
     /// Partition count of the source topic, for counting the internal partitions. Repeat it as
     /// PIPELINE=N if the sources differ
     #[arg(
@@ -87,16 +87,14 @@ pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
     if let Some(question) = &args.explain
         && let Ok(topology) = Topology::load(file, &Process)
     {
-        let pipelines = match args.pipeline.as_deref() {
-            Some(name) => std::slice::from_ref(pipeline_of(&topology, Some(name))?),
-            None => &topology.pipelines,
-        };
+        let pipelines = args.pipeline.or_all(&topology)?;
         explain::print(question, pipelines, args.output, &mut io::stdout().lock())?;
         return Ok(ExitCode::SUCCESS);
     }
     let verdict = check(
         file,
         args.output,
+        &args.pipeline,
         &args.partitions,
         &Process,
         &mut io::stdout().lock(),
@@ -117,17 +115,19 @@ enum CheckResult {
 fn check(
     file: &Path,
     output: OutputFormat,
+    pipeline: &PipelineArg,
     partitions: &[PerPipeline],
     environment: &dyn Environment,
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
 ) -> anyhow::Result<CheckResult> {
-    match (
-        Topology::load(file, environment)
-            .and_then(|topology| payload::checked(file, topology))
-            .and_then(|topology| login::checked(file, topology)),
-        output,
-    ) {
+    let mut compiled = Topology::load(file, environment)
+        .and_then(|topology| payload::checked(file, topology))
+        .and_then(|topology| login::checked(file, topology));
+    if let Ok(topology) = &mut compiled {
+        topology.pipelines = pipeline.or_all(topology)?.to_vec();
+    }
+    match (compiled, output) {
         (Ok(topology), OutputFormat::Text) => {
             let topics = TopicSummary::of(&topology, partitions)?.to_text();
             write!(stdout, "{}{topics}", describe_topology(&topology))?;

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::table::escape_control;
-use crate::cli::{each_pipeline, pipeline_of, print_stderr};
+use crate::cli::{each_pipeline, pipeline_arg, pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::time::{Timestamp, lasting};
 use redrive_ops::client::PipelineClient;
@@ -78,19 +78,9 @@ impl DlqCommonArgs {
         positional: impl IntoIterator<Item = &'a String>,
         file: FileFlag<'_>,
     ) -> Result<DlqContext> {
-        let mut names = self
-            .pipeline
-            .iter()
-            .chain(positional.into_iter().filter(|word| is_pipeline_name(word)));
-        let name = names.next();
-        if let Some((name, other)) = name.zip(names.find(|other| Some(*other) != name)) {
-            pipeline_of(topology, Some(other))?;
-            let why = format!(
-                "both `{name}` and `{other}` are given as the pipeline\nhint: name one pipeline"
-            );
-            return Err(DlqError::Input(why).into());
-        }
-        DlqContext::open(topology, name.map(String::as_str), self.output, file)
+        let positional = positional.into_iter().filter(|word| is_pipeline_name(word));
+        let name = pipeline_arg::named(topology, self.pipeline.iter().chain(positional))?;
+        DlqContext::open(topology, name, self.output, file)
     }
 }
 
@@ -279,7 +269,7 @@ pub(super) fn counts<'a>(counts: impl IntoIterator<Item = (impl Display, &'a u64
 }
 
 /// Case ids and the names of waiting records contain slashes.
-fn is_pipeline_name(word: &str) -> bool {
+pub(super) fn is_pipeline_name(word: &str) -> bool {
     !word.contains('/')
 }
 

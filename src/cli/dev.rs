@@ -15,6 +15,7 @@ use clap::builder::NonEmptyStringValueParser;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::log::LogArgs;
 use crate::cli::output::failure_if;
+use crate::cli::pipeline_arg::PipelineArg;
 use crate::cli::try_record::topic;
 use crate::cli::{pipeline_of, print_stderr};
 use redrive_core::record::position::TopicName;
@@ -46,7 +47,8 @@ use workers::Workers;
 /// Needs Java 17 or later and Maven, or Docker. The first start downloads Kafka. The brokers in the
 /// topology file are never contacted, and all data is deleted on exit.
 ///
-/// Each line of stdin is the value of one record, and each committed outcome is printed to stdout.
+/// Each line of stdin is the value of one record for the source topic of PIPELINE, and each committed
+/// outcome is printed to stdout.
 /// A line that starts with / is a redrive command, such as `/dlq ls` or `/help`. Piped input waits
 /// for the outcomes of earlier records before each command and at its end.
 #[derive(Debug, clap::Args)]
@@ -54,10 +56,8 @@ use workers::Workers;
     "Log level: error, warn, info, debug or trace. `log.level` in the topology is ignored"
 )))]
 pub(crate) struct DevArgs {
-    /// Pipeline whose source topic receives the records. Optional if the topology has only one
-    /// pipeline
-    #[arg(long, value_name = "PIPELINE")]
-    pipeline: Option<String>,
+    #[command(flatten)]
+    pipeline: PipelineArg,
     /// Topic that receives the records, for a pipeline with `sources`. Optional if `sources` is
     /// exactly one name
     #[arg(long, value_name = "TOPIC")]
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &DevArgs, file: &Path, out: &mut dyn Write) -> Result<Ex
 
 fn run_locally(args: &DevArgs, local: &LocalTopology, out: &mut dyn Write) -> Result<ExitCode> {
     let written = local.topology();
-    let selected = select_pipeline(written, args.pipeline.as_deref())?;
+    let selected = select_pipeline(written, args.pipeline.name(written)?)?;
     let topic = topic::select(selected, args.source_topic.as_deref()).map_err(InvalidInput)?;
     reject_rust_handlers(written)?;
     let interrupt = Interrupt::on_signals().context("cannot install signal handlers")?;

@@ -92,8 +92,9 @@ impl DlqCommand {
             Self::Replay(args) => &args.terms.cases,
             Self::Show(show::ShowArgs { pipeline_name, .. })
             | Self::Edit(replay::EditArgs { pipeline_name, .. })
-            | Self::Jobs(jobs::JobsCommand::Ls { pipeline_name, .. }) => pipeline_name.as_slice(),
-            Self::Import(_) | Self::ImportFrom(_) | Self::Jobs(_) => &[],
+            | Self::Import(import::ImportArgs { pipeline_name, .. }) => pipeline_name.as_slice(),
+            Self::ImportFrom(args) => args.pipeline_name(),
+            Self::Jobs(command) => command.pipeline_name(),
         }
     }
 }

@@ -3,10 +3,11 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use crate::cli::BadInput;
 use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::json_line;
-use crate::cli::{BadInput, pipelines_of};
+use crate::cli::pipeline_arg::{PipelineArg, all_by_default};
 use crate::runtime::clock::Clock;
 use redrive_core::text::count::{agreeing, counted};
 use redrive_ops::client::PipelineClient;
@@ -19,10 +20,10 @@ use redrive_topology::{duration, timestamp};
 /// Continue on a mirror of the Kafka cluster. Stop the mirror and the workers first. Dry run
 /// without --yes
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("pipeline_name", all_by_default))]
 pub(super) struct FailoverArgs {
-    /// Pipeline name. The default is all pipelines
-    #[arg(long)]
-    pipeline: Option<String>,
+    #[command(flatten)]
+    pipeline: PipelineArg,
     /// Only check whether a failover would succeed now, while the mirror runs. Writes nothing. Exit code
     /// 0: it would, 2: it would be refused
     #[arg(long, conflicts_with = "yes")]
@@ -59,7 +60,7 @@ pub(super) fn run(
 ) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
     crate::cli::arm_fail_points()?;
-    let pipelines = pipelines_of(topology, args.pipeline.as_deref())?;
+    let pipelines = args.pipeline.or_all(topology)?;
     let now = Clock::start().now().wall;
     let bad = |flag: &str, cause: &str, hint: &str| BadInput::Flag {
         what: format!("`{flag}` is invalid: {cause}"),

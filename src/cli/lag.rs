@@ -12,8 +12,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::ReportArgs;
 use crate::cli::output::print_json;
 use crate::cli::pause::PipelineRequestArgs;
-use crate::cli::tenants;
-use crate::cli::{BadInput, pipeline_of};
+use crate::cli::{pipeline_arg, pipeline_of, tenants};
 use redrive_core::time::Timestamp;
 use redrive_ops::control;
 use redrive_ops::lag::report::{LossReport, PipelineLag};
@@ -45,18 +44,6 @@ enum LagCommand {
     Ack(PipelineRequestArgs),
 }
 
-impl LagArgs {
-    /// The pipeline may be named before or after `ack`.
-    fn named<'a>(&'a self, ack: &'a PipelineRequestArgs) -> Result<Option<&'a str>, BadInput> {
-        match (self.survey.pipeline.as_deref(), ack.pipeline.as_deref()) {
-            (Some(one), Some(other)) if one != other => Err(BadInput::WhichPipeline {
-                known: format!("{one}`, `{other}"),
-            }),
-            (one, other) => Ok(one.or(other)),
-        }
-    }
-}
-
 pub(crate) fn run(
     args: &LagArgs,
     topology: &Topology,
@@ -78,13 +65,12 @@ pub(crate) fn run(
         None => report::show(&args.survey, topology, file, out, |lag, next| {
             report::in_full(lag, lines, next)
         }),
-        Some(LagCommand::Ack(ack)) => acknowledge(
-            ack,
-            pipeline_of(topology, args.named(ack)?)?,
-            topology,
-            file,
-            out,
-        ),
+        Some(LagCommand::Ack(ack)) => {
+            // The pipeline may be named before or after `ack`.
+            let words = args.survey.pipeline.words().chain(ack.pipeline.words());
+            let pipeline = pipeline_of(topology, pipeline_arg::named(topology, words)?)?;
+            acknowledge(ack, pipeline, topology, file, out)
+        }
     }
 }
 

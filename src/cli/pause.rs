@@ -11,7 +11,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::context::print_warnings;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::output::{failure_if, print_json};
-use crate::cli::pipeline_of;
+use crate::cli::pipeline_arg::PipelineArg;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::Decision;
 use redrive_core::redact::{Redaction, Redactor};
@@ -27,9 +27,8 @@ use redrive_topology::model::{Pipeline, Topology};
 /// The target pipeline and the operator of a request.
 #[derive(Debug, clap::Args)]
 pub(crate) struct PipelineRequestArgs {
-    /// Pipeline name. Optional if the topology has only one pipeline
-    #[arg(value_name = "PIPELINE")]
-    pub(super) pipeline: Option<String>,
+    #[command(flatten)]
+    pub(super) pipeline: PipelineArg,
     #[command(flatten)]
     pub(super) request_args: RequestArgs,
     /// Output format
@@ -68,7 +67,7 @@ pub(super) fn send_to_all_tasks(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
+    let pipeline = args.pipeline.one(topology)?;
     let name = &pipeline.name;
     let requester = args.request_args.requester()?;
     let operation = PauseOperation::prepare(topology, pipeline, change, tenant_name.as_deref())?;

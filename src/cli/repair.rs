@@ -10,7 +10,6 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::output::{failure_if, print_json};
 use crate::cli::pause::PipelineRequestArgs;
-use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
 use redrive_core::text::count::counted;
 use redrive_ops::client::PipelineClient;
@@ -24,7 +23,7 @@ pub(super) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
+    let pipeline = args.pipeline.one(topology)?;
     let request = &args.request_args;
     let requester = request.yes().then(|| request.requester()).transpose()?;
     let client = PipelineClient::open(topology, pipeline, Clock::start().shared())?;

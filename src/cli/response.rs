@@ -9,7 +9,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::output::{enclosed, failure_if, print_json};
-use crate::cli::{BadInput, pipeline_of};
+use crate::cli::{BadInput, pipeline_arg, pipeline_of};
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::RequestId;
 use redrive_ops::control::{self, RequestResult};
@@ -18,8 +18,9 @@ use redrive_topology::model::{Pipeline, Topology};
 
 /// Show the results of earlier control requests, such as a queued pause
 #[derive(Debug, clap::Args)]
+#[command(override_usage = "redrive answer [OPTIONS] [PIPELINE] <ID>...")]
 pub(crate) struct AnswerArgs {
-    /// Request IDs, as printed when the requests were sent
+    /// Request IDs, as printed when the requests were sent. A pipeline name may precede them
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
     /// Pipeline that the requests were sent to. Optional if the topology has only one pipeline
@@ -37,9 +38,13 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
-    let ids = args
-        .ids
+    let (first, ids) = match args.ids.as_slice() {
+        [first, ids @ ..] if !ids.is_empty() && id(first).is_err() => (Some(first), ids),
+        ids => (None, ids),
+    };
+    let name = pipeline_arg::named(topology, args.pipeline.iter().chain(first))?;
+    let pipeline = pipeline_of(topology, name)?;
+    let ids = ids
         .iter()
         .map(|text| id(text))
         .collect::<Result<Vec<_>, _>>()?;

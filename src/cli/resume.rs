@@ -6,12 +6,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
+use crate::cli::BadInput;
 use crate::cli::args::Requester;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::output::print_json;
 use crate::cli::pause::{PauseArgs, send_to_all_tasks};
-use crate::cli::{BadInput, pipeline_of};
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
 use redrive_ops::control::{self, InvalidRange, PauseChange};
@@ -38,7 +38,7 @@ pub(crate) fn run(
     if args.accept_repeats.is_empty() {
         return send_to_all_tasks(PauseChange::Resume, &args.target, topology, file, out);
     }
-    let pipeline = pipeline_of(topology, args.target.request.pipeline.as_deref())?;
+    let pipeline = args.target.request.pipeline.one(topology)?;
     let commands = control::accept_repeats(pipeline, &args.accept_repeats)
         .map_err(|InvalidRange { text, why }| BadInput::Range { text, why })?;
     let requester = args.target.request.request_args.requester()?;

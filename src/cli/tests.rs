@@ -3,6 +3,7 @@ use clap::CommandFactory;
 use super::*;
 
 mod examples;
+mod pipeline;
 mod reference;
 
 #[test]

@@ -11,7 +11,8 @@ use anyhow::Result;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::json_line;
 use crate::cli::output::failure_if;
-use crate::cli::{pipeline_of, print_stderr};
+use crate::cli::pipeline_arg::PipelineArg;
+use crate::cli::print_stderr;
 use crate::runtime::clock::Clock;
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::record::class::Reason;
@@ -55,16 +56,15 @@ pub(crate) struct TryArgs {
     /// For a record from Kafka, show bodies and headers, except those masked by `dead-letter.mask`
     #[arg(long)]
     show_values: bool,
-    /// Pipeline name. Optional if the topology has only one pipeline
-    #[arg(long, value_name = "PIPELINE")]
-    pipeline: Option<String>,
+    #[command(flatten)]
+    pipeline: PipelineArg,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     output: OutputFormat,
 }
 
 pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> Result<ExitCode> {
-    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
+    let pipeline = args.pipeline.one(topology)?;
     check_supported(args, pipeline)?;
     let clock = Clock::start();
     let input = args.input.read(topology, pipeline, clock)?;

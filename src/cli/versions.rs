@@ -13,7 +13,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::output::prefixed;
-use crate::cli::{BadInput, each_pipeline, pipeline_of};
+use crate::cli::{BadInput, each_pipeline, pipeline_arg, pipeline_of};
 use redrive_ops::keys::key_format::KeyEncoding;
 use redrive_ops::warning::open_transactions;
 use redrive_topology::model::{Pipeline, Topology};
@@ -25,10 +25,14 @@ mod verify;
 
 /// Show a key's applied version and held records, with why and how long they are held
 #[derive(Debug, clap::Args)]
-#[command(subcommand_negates_reqs = true)]
+#[command(
+    subcommand_negates_reqs = true,
+    override_usage = "redrive versions [OPTIONS] [PIPELINE] <KEY>...\n       redrive versions [OPTIONS] <COMMAND>"
+)]
 pub(crate) struct VersionsArgs {
     /// Order keys: record keys (decoded if `decode-key` has a schema), or the field that
-    /// `order.key` names. Put `--` before a key that has the name of a subcommand
+    /// `order.key` names. Put `--` before a key that has the name of a subcommand. Without
+    /// --pipeline, a pipeline name may precede the keys
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
     #[command(flatten)]
@@ -63,6 +67,25 @@ struct VersionsCommonArgs {
     output: OutputFormat,
 }
 
+impl VersionsArgs {
+    /// The pipeline that the first argument names, and the keys. A key can be any text, so only the
+    /// topology can tell them apart.
+    fn pipeline_and_keys(&self, topology: &Topology) -> (Option<&String>, &[String]) {
+        let names_pipeline = |word: &str| {
+            self.common.pipeline.is_none() && pipeline_of(topology, Some(word)).is_ok()
+        };
+        match (&self.command, self.keys.as_slice()) {
+            (Some(VersionsCommand::Ls(args)), keys) => (args.pipeline_name.as_ref(), keys),
+            (Some(VersionsCommand::Verify(args)), keys) => (args.pipeline_name.as_ref(), keys),
+            (Some(VersionsCommand::Skip(args)), keys) => (args.pipeline_name.as_ref(), keys),
+            (None, [first, keys @ ..]) if !keys.is_empty() && names_pipeline(first) => {
+                (Some(first), keys)
+            }
+            (None, keys) => (None, keys),
+        }
+    }
+}
+
 impl VersionsCommonArgs {
     const fn encoding(&self) -> KeyEncoding {
         if self.base64 {
@@ -93,12 +116,9 @@ pub(crate) fn run(
     let VersionsArgs {
         common, command, ..
     } = args;
-    let positional = match command {
-        Some(VersionsCommand::Ls(args)) => args.pipeline_name.clone(),
-        Some(VersionsCommand::Verify(args)) => args.pipeline_name.clone(),
-        Some(VersionsCommand::Skip(_)) | None => None,
-    };
-    let named = common.pipeline.clone().or(positional);
+    let (positional, _) = args.pipeline_and_keys(topology);
+    let named = pipeline_arg::named(topology, common.pipeline.iter().chain(positional))?;
+    let named = named.map(str::to_owned);
     // An earlier `order` setting may have held records, so a list covers every pipeline.
     let is_list = matches!(command, Some(VersionsCommand::Ls(_)));
     let covered = topology
@@ -128,11 +148,12 @@ fn run_in(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let VersionsArgs {
-        keys,
         common,
         unmask,
         command,
+        ..
     } = args;
+    let (_, keys) = args.pipeline_and_keys(topology);
     let common = &VersionsCommonArgs {
         pipeline,
         ..common.clone()

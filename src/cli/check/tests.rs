@@ -54,6 +54,7 @@ fn checked(text: &'static str, output: OutputFormat) -> (CheckResult, String, St
     let verdict = check(
         Path::new("shop.toml"),
         output,
+        &PipelineArg::default(),
         &[],
         &FakeEnvironment(text),
         &mut stdout,
@@ -221,6 +222,7 @@ fn a_missing_file_is_reported_as_unreadable() {
     let verdict = check(
         Path::new("no.toml"),
         OutputFormat::Text,
+        &PipelineArg::default(),
         &[],
         &FakeEnvironment(""),
         &mut stdout,
@@ -266,6 +268,7 @@ order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m"
         check(
             Path::new("shop.toml"),
             output,
+            &PipelineArg::default(),
             &[],
             &FakeEnvironment(FORGETS),
             &mut printed,

@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::slice;
 
 use anyhow::Result;
 use bytes::Bytes;
 
 use crate::cli::args::RequestArgs;
-use crate::cli::context::{DlqContext, counts, json_line};
+use crate::cli::context::{DlqContext, counts, is_pipeline_name, json_line, pipeline_name};
 use crate::cli::dlq::jobs::left_out;
 use crate::cli::fields::Fields;
 use crate::cli::output::failure_if;
@@ -24,7 +25,11 @@ use redrive_ops::dlq::select::DlqSource;
 use redrive_ops::error::DlqError;
 
 #[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
 pub(super) struct ImportArgs {
+    /// Pipeline name (same as --pipeline)
+    #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
+    pub(super) pipeline_name: Option<String>,
     /// File with the output of `export --show-values`, or `-` for standard input
     #[arg(value_name = "NDJSON")]
     lines: PathBuf,
@@ -33,8 +38,12 @@ pub(super) struct ImportArgs {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "redrive dlq import-from [OPTIONS] [PIPELINE] <TOPIC> [CASE]...",
+    mut_arg("cases", |cases| cases.help("Only these cases, like 'orders/3/17#1'"))
+)]
 pub(super) struct ImportFromArgs {
-    /// The other system's dead letter topic. It is not modified
+    /// The other system's dead letter topic. It is not modified. A pipeline name may precede it
     topic: String,
     /// Header format: spring, connect, streams, share-group, karafka, wolverine, smallrye or
     /// spring-cloud-stream. Default: detect it for each record
@@ -44,6 +53,30 @@ pub(super) struct ImportFromArgs {
     request_args: RequestArgs,
     #[command(flatten)]
     terms: FilterArgs,
+}
+
+impl ImportFromArgs {
+    /// The second argument, unless it is a case. The first one then names the pipeline.
+    fn topic_after_pipeline(&self) -> Option<&String> {
+        let second = self.terms.cases.first();
+        second.filter(|word| is_pipeline_name(word))
+    }
+
+    pub(super) fn pipeline_name(&self) -> &[String] {
+        match self.topic_after_pipeline() {
+            Some(_) => slice::from_ref(&self.topic),
+            None => &[],
+        }
+    }
+
+    fn topic_and_terms(&self) -> (&str, FilterArgs) {
+        let mut terms = self.terms.clone();
+        let Some(topic) = self.topic_after_pipeline() else {
+            return (&self.topic, terms);
+        };
+        terms.cases.remove(0);
+        (topic, terms)
+    }
 }
 
 pub(super) fn from_file(
@@ -96,15 +129,16 @@ pub(super) fn from_topic(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let filter = args.terms.read(AWAITING, context.client.now())?;
+    let (topic, terms) = args.topic_and_terms();
+    let filter = terms.read(AWAITING, context.client.now())?;
     let source = ImportSource::Topic(
-        DlqSource::Foreign(TopicName::new(&args.topic), args.system),
+        DlqSource::Foreign(TopicName::new(topic), args.system),
         Box::new(filter),
     );
-    let what = format!("import-from {}", args.topic);
+    let what = format!("import-from {topic}");
     import(
         &source,
-        (what, args.terms.words(&context.client.redactor())),
+        (what, terms.words(&context.client.redactor())),
         &args.request_args,
         context,
         out,

@@ -30,9 +30,10 @@ pub(super) enum JobsCommand {
         limit: usize,
     },
     /// Show a job's report. Exits with 1 if the job ended with an unexpected result
+    #[command(allow_missing_positional = true)]
     Show {
-        /// Job ID
-        id: ReplayId,
+        #[command(flatten)]
+        job: JobName,
     },
     /// Pause a job. Takes effect without --yes
     Pause(JobControlArgs),
@@ -41,18 +42,46 @@ pub(super) enum JobsCommand {
     /// Cancel a job permanently. Records already sent are not recalled. Takes effect without --yes
     Cancel(JobControlArgs),
     /// Change a job's rate. Takes effect without --yes
-    Rate {
-        #[command(flatten)]
-        job: JobControlArgs,
-        /// New rate, e.g. 20/s or 100/5m
-        rate: String,
-    },
+    Rate(RateArgs),
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct JobControlArgs {
+pub(super) struct JobName {
+    /// Pipeline name (same as --pipeline)
+    #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
+    pipeline_name: Option<String>,
     /// Job ID
     id: ReplayId,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+pub(super) struct JobControlArgs {
+    #[command(flatten)]
+    job: JobName,
+    #[command(flatten)]
+    flags: JobControlFlags,
+}
+
+/// Only the last argument but one can be optional in clap, so these are read by their number.
+#[derive(Debug, clap::Args)]
+#[command(override_usage = "redrive dlq jobs rate [OPTIONS] [PIPELINE] <ID> <RATE>")]
+pub(super) struct RateArgs {
+    /// Pipeline name (same as --pipeline). Can be omitted
+    #[arg(value_name = "PIPELINE")]
+    first: Option<String>,
+    /// Job ID
+    #[arg(value_name = "ID")]
+    second: Option<String>,
+    /// New rate, e.g. 20/s or 100/5m
+    #[arg(value_name = "RATE")]
+    third: Option<String>,
+    #[command(flatten)]
+    flags: JobControlFlags,
+}
+
+#[derive(Debug, clap::Args)]
+struct JobControlFlags {
     #[command(flatten)]
     who: ActorArgs,
     /// Ignored. Accepted so that a habitual --yes does not fail an urgent command
@@ -60,14 +89,45 @@ pub(super) struct JobControlArgs {
     _yes: bool,
 }
 
+impl JobsCommand {
+    pub(super) fn pipeline_name(&self) -> &[String] {
+        match self {
+            Self::Ls { pipeline_name, .. } => pipeline_name.as_slice(),
+            Self::Show { job }
+            | Self::Pause(JobControlArgs { job, .. })
+            | Self::Resume(JobControlArgs { job, .. })
+            | Self::Cancel(JobControlArgs { job, .. }) => job.pipeline_name.as_slice(),
+            Self::Rate(args) if args.third.is_some() => args.first.as_slice(),
+            Self::Rate(_) => &[],
+        }
+    }
+}
+
+impl RateArgs {
+    fn id_and_rate(&self) -> Result<(ReplayId, String), DlqError> {
+        let invalid = |why: &dyn Display| {
+            DlqError::Input(format!("{why}\nhint: pass a job ID, and a rate like 20/s"))
+        };
+        match (&self.first, &self.second, &self.third) {
+            (_, Some(id), Some(rate)) | (Some(id), Some(rate), None) => {
+                let id = id.parse::<ReplayId>().map_err(|error| invalid(&error))?;
+                Ok((id, rate.clone()))
+            }
+            _ => Err(invalid(&"an argument is missing")),
+        }
+    }
+}
+
 pub(super) fn run(
     command: &JobsCommand,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (args, job_command) = match command {
+    let (id, flags, job_command) = match command {
         JobsCommand::Ls { limit, .. } => return list(*limit, context, out),
-        JobsCommand::Show { id } => {
+        JobsCommand::Show {
+            job: JobName { id, .. },
+        } => {
             let missing = || {
                 DlqError::NotFound(format!(
                     "there is no job `{id}`\nhint: {}",
@@ -80,13 +140,16 @@ pub(super) fn run(
             report(&job, context, out)?;
             return Ok(failure_if(job.state.has_ended() && !job.is_success()));
         }
-        JobsCommand::Pause(args) => (args, JobCommand::Pause),
-        JobsCommand::Resume(args) => (args, JobCommand::Resume),
-        JobsCommand::Cancel(args) => (args, JobCommand::Cancel),
-        JobsCommand::Rate { job, rate } => (job, JobCommand::Rate(rate.clone())),
+        JobsCommand::Pause(args) => (args.job.id.clone(), &args.flags, JobCommand::Pause),
+        JobsCommand::Resume(args) => (args.job.id.clone(), &args.flags, JobCommand::Resume),
+        JobsCommand::Cancel(args) => (args.job.id.clone(), &args.flags, JobCommand::Cancel),
+        JobsCommand::Rate(args) => {
+            let (id, rate) = args.id_and_rate()?;
+            (id, &args.flags, JobCommand::Rate(rate))
+        }
     };
-    let actor = args.who.requester()?.0;
-    let job = JobStore::new(&context.client).control_job(&args.id, &job_command, &actor)?;
+    let actor = flags.who.requester()?.0;
+    let job = JobStore::new(&context.client).control_job(&id, &job_command, &actor)?;
     report(&job, context, out)?;
     Ok(ExitCode::SUCCESS)
 }

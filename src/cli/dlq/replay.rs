@@ -24,6 +24,7 @@ use crate::cli::fields::Fields;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::reports;
 use crate::cli::output::{failure_if, prefixed};
+use crate::cli::pipeline_arg::PipelineArg;
 use crate::cli::{print_stderr, tenants};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::replay::ReplayId;
@@ -92,15 +93,8 @@ pub(super) struct EditArgs {
 /// groups are not affected. Dry run without --yes
 #[derive(Debug, clap::Args)]
 pub(crate) struct ResendArgs {
-    /// Pipeline name. Optional if the topology has only one pipeline
-    pipeline: Option<String>,
-    /// Pipeline name (same as the positional argument)
-    #[arg(
-        long = "pipeline",
-        value_name = "PIPELINE",
-        conflicts_with = "pipeline"
-    )]
-    pipeline_flag: Option<String>,
+    #[command(flatten)]
+    pipeline: PipelineArg,
     /// Offset range as TOPIC/PARTITION/FROM-TO (TO is exclusive)
     #[arg(long)]
     origin: Option<String>,
@@ -163,12 +157,7 @@ pub(crate) fn resend(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let context = DlqContext::open(
-        topology,
-        args.pipeline.as_deref().or(args.pipeline_flag.as_deref()),
-        args.output,
-        file,
-    )?;
+    let context = DlqContext::open(topology, args.pipeline.name(topology)?, args.output, file)?;
 
     let filter = FilterArgs {
         origin: args.origin.clone(),

@@ -14,7 +14,8 @@ use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::stops::StoppedKeyNames;
-use crate::cli::{pipelines_of, tenants};
+use crate::cli::pipeline_arg::{PipelineArg, all_by_default};
+use crate::cli::tenants;
 use crate::runtime::clock::Clock;
 use redrive_core::redact::Redacted;
 use redrive_core::time::Timestamp;
@@ -28,10 +29,10 @@ use redrive_topology::model::{Pipeline, Topology};
 
 /// Flags shared by `lag` and `status`.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("pipeline_name", all_by_default))]
 pub(crate) struct ReportArgs {
-    /// Pipeline name. Default: all pipelines
-    #[arg(value_name = "PIPELINE")]
-    pub(crate) pipeline: Option<String>,
+    #[command(flatten)]
+    pub(crate) pipeline: PipelineArg,
     /// Refresh every few seconds. With JSON output, print one line per refresh
     #[arg(long)]
     watch: bool,
@@ -76,7 +77,7 @@ pub(crate) fn show(
     out: &mut dyn Write,
     lines: impl Fn(&Lag, &str) -> Vec<String>,
 ) -> Result<ExitCode> {
-    let pipelines = pipelines_of(topology, args.pipeline.as_deref())?;
+    let pipelines = args.pipeline.or_all(topology)?;
     let mut naming = BTreeMap::new();
     for pipeline in pipelines {
         let redaction = args.unmask.redaction(topology, pipeline, Vec::new())?;

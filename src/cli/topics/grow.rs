@@ -11,7 +11,8 @@ use clap::{Args, ValueEnum};
 use super::{OutputArgs, PlanFormat, print_outcome};
 use crate::cli::args::ActorArgs;
 use crate::cli::output::print_json;
-use crate::cli::{BadInput, pipeline_of, print_stderr};
+use crate::cli::pipeline_arg::PipelineArg;
+use crate::cli::{BadInput, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::state::repartition::Partitioner;
 use redrive_core::text::count::counted;
@@ -23,9 +24,8 @@ use redrive_topology::model::Topology;
 
 #[derive(Debug, Args)]
 pub(super) struct GrowArgs {
-    /// Pipeline name. Optional if the topology has only one pipeline
-    #[arg(long)]
-    pipeline: Option<String>,
+    #[command(flatten)]
+    pipeline: PipelineArg,
     /// Partitioner used by the source topic's producers. Omit it to add tasks to a pipeline with
     /// `sources`
     #[arg(long, value_enum)]
@@ -65,7 +65,7 @@ pub(super) fn run(
 ) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
     crate::cli::arm_fail_points()?;
-    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
+    let pipeline = args.pipeline.one(topology)?;
     let has_sources = pipeline.policy.sources.is_some();
     ensure!(
         has_sources || pipeline.policy.order.keeps_state(),

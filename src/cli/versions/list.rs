@@ -23,7 +23,7 @@ use redrive_topology::model::Topology;
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     /// Pipeline name (same as --pipeline)
-    #[arg(value_name = "PIPELINE", conflicts_with = "pipeline")]
+    #[arg(value_name = "PIPELINE")]
     pub(super) pipeline_name: Option<String>,
     /// List stopped keys, and keys with held or waiting records (required)
     #[arg(long)]

@@ -22,7 +22,11 @@ use redrive_topology::model::Topology;
 /// Mark a key's versions up to N as applied and release the records held behind them. A skipped
 /// version that arrives later is stale. Requires `guard = "contiguous"`. Dry run without --yes
 #[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
 pub(super) struct SkipArgs {
+    /// Pipeline name (same as --pipeline)
+    #[arg(value_name = "PIPELINE")]
+    pub(super) pipeline_name: Option<String>,
     /// The order key
     #[arg(value_name = "KEY")]
     key: String,

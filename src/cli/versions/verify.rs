@@ -22,7 +22,7 @@ use redrive_topology::model::{Pipeline, Topology};
 #[derive(Debug, clap::Args)]
 pub(super) struct VerifyArgs {
     /// Pipeline name (same as --pipeline)
-    #[arg(value_name = "PIPELINE", conflicts_with = "pipeline")]
+    #[arg(value_name = "PIPELINE")]
     pub(super) pipeline_name: Option<String>,
     /// Maximum number of problems to list
     #[arg(long, value_name = "N", default_value_t = 100)]
