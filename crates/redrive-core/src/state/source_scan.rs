@@ -168,3 +168,12 @@ pub fn is_scannable(origin: &Origin, policy: &Policy, task: Partition, grown_at:
     };
     is_whole && origin.partition == task && origin.topic == policy.source
 }
+
+/// Returns whether such a scan finds every record that can have overtaken the one at `position`.
+///
+/// Under `order = "key"`, a delayed record joins its key when it is due. Its offset can be lower, and
+/// the source may have deleted it before then.
+pub fn finds_overtaking(position: &Origin, policy: &Policy, task: Partition) -> bool {
+    let is_in_offset_order = policy.due.is_none() || policy.order.is_strict();
+    is_in_offset_order && is_scannable(position, policy, task, Offset(0))
+}

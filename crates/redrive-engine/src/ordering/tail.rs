@@ -20,7 +20,7 @@ use redrive_core::record::headers::{input, place};
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::guard::KeyHash;
 use redrive_core::state::repartition::{Placed, Reads};
-use redrive_core::state::source_scan::{SourcePlace, is_scannable};
+use redrive_core::state::source_scan::{SourcePlace, finds_overtaking};
 use redrive_core::state::tail::{self, Place, Standing};
 
 use super::source_index;
@@ -63,7 +63,7 @@ pub(crate) fn search(
     };
     let position = input::position(envelope);
     let has_moved = |placed| may_have_moved(placed, task.partition, offset, envelope, cx.policy);
-    if !is_scannable(&position, cx.policy, task.partition, Offset(0))
+    if !finds_overtaking(&position, cx.policy, task.partition)
         || store.placed.is_some_and(has_moved)
     {
         return Search::Ended;

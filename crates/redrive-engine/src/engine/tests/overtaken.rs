@@ -29,6 +29,24 @@ impl Scene {
         }
     }
 
+    /// Record 0 is delayed, record 1 is rejected, and then record 0 is called.
+    fn with_delayed_after_dead_letter(outcome: Outcome) -> Self {
+        let name = HeaderName::from_static("at");
+        let mut policy = parking();
+        policy.due = Some(name.clone());
+        let mut scene = Self::with(policy);
+        let value = Some((WALL + 4_000).to_string().into());
+        let mut delayed = record(0, "k");
+        delayed.headers.push(Header { name, value });
+        scene.task.source_end = Offset(1);
+        scene.task.fetch(Lane::Source, delayed);
+        assert_eq!(scene.calls(done()), NONE);
+        assert_eq!(scene.sends(fails(Class::Permanent)), [1]);
+        scene.task.retry_arrives(0);
+        assert_eq!(scene.calls(outcome), [0]);
+        scene
+    }
+
     fn arrives(&mut self) {
         let record = record(self.task.source_end.0, "k");
         self.task.source_end = record.offset.next();
@@ -172,19 +190,7 @@ fn a_delayed_record_overtakes_the_dead_letter_that_it_follows_although_its_offse
         (fails(Class::Transient), vec![]),
         (fails(Class::Permanent), vec![1]),
     ] {
-        let name = HeaderName::from_static("at");
-        let mut policy = parking();
-        policy.due = Some(name.clone());
-        let mut scene = Scene::with(policy);
-        let value = Some((WALL + 4_000).to_string().into());
-        let mut delayed = record(0, "k");
-        delayed.headers.push(Header { name, value });
-        scene.task.source_end = Offset(1);
-        scene.task.fetch(Lane::Source, delayed);
-        assert_eq!(scene.calls(done()), NONE);
-        assert_eq!(scene.sends(fails(Class::Permanent)), [1]);
-        scene.task.retry_arrives(0);
-        assert_eq!(scene.calls(outcome), [0]);
+        let mut scene = Scene::with_delayed_after_dead_letter(outcome);
         assert_eq!(scene.replay(0, &[]), expected);
         let result = if expected.is_empty() {
             "overtaken"
@@ -193,6 +199,16 @@ fn a_delayed_record_overtakes_the_dead_letter_that_it_follows_although_its_offse
         };
         assert_eq!(scene.results(), [result]);
     }
+}
+
+#[test]
+fn with_delays_the_last_source_record_of_a_key_is_not_replayed_on_the_word_of_a_search() {
+    let mut scene = Scene::with_delayed_after_dead_letter(done());
+    // An owner that keeps no tails has written the mark.
+    scene.task.reassign();
+    assert_eq!(scene.replay(0, &[]), NONE);
+    assert_eq!(scene.replay(0, &[("forced", "true")]), [1]);
+    assert_eq!(scene.results(), ["overtaken", "recovered"]);
 }
 
 #[test]

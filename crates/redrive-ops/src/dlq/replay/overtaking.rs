@@ -15,7 +15,7 @@ use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::source_scan::{
-    LastRecord, SourcePlace, SourceRank, is_scannable, scanned,
+    LastRecord, SourcePlace, SourceRank, finds_overtaking, scanned,
 };
 use redrive_kafka::client::random;
 
@@ -108,7 +108,7 @@ impl Overtaking {
         let position = letter.position();
         let (offset, basis) = match self.tails.judge(letter, key) {
             Some((offset, tracked)) => (offset, Basis::Tracked(tracked)),
-            None if !is_scannable(&position, policy, letter.task, Offset(0)) => {
+            None if !finds_overtaking(&position, policy, letter.task) => {
                 (position.offset, Basis::Unknown)
             }
             None if is_on_mirror => (position.offset, Basis::Sought),

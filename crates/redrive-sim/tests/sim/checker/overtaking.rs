@@ -257,15 +257,18 @@ impl Checker {
         consent: Consent,
     ) -> Result<(), Breach> {
         if self.policy.due.is_none()
+            || self.policy.order.is_strict()
             || consent.covers(root.offset + 1)
-            || !self.is_tracked(cluster, root)
         {
             return Ok(());
         }
-        let (ended, _) = self.last_own_ending(root).expect("it is tracked");
+        let Some((ended, _)) = self.last_own_ending(root) else {
+            return Ok(());
+        };
         let mut effects = self.overtaking.effects.get(key).into_iter().flatten();
         let delayed = effects.find(|(other, effect)| {
-            effect.consent.is_none()
+            **other != root
+                && effect.consent.is_none()
                 && effect.endings > ended
                 && self.is_scheduled(cluster, **other)
         });
@@ -463,6 +466,7 @@ impl Checker {
     fn can_be_searched(&self, cluster: &Cluster, root: RecordOrigin) -> bool {
         let log = cluster.log(root.place);
         self.policy.order.key == OrderKey::Record
+            && (self.policy.due.is_none() || self.policy.order.is_strict())
             && log.start() == 0
             && !log.is_compacted(root.offset)
     }
