@@ -476,6 +476,7 @@ impl PendingAction {
             subject: name.to_string(),
             obstacle: None,
             releases: None,
+            is_maybe_overtaken: false,
             task: name.partition,
             command,
             then: None,

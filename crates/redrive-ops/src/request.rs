@@ -15,6 +15,9 @@ use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
 use redrive_kafka::operator::control_client::ControlClient;
 
+/// The note for a request that [is maybe overtaken](PreparedRequest::is_maybe_overtaken).
+pub const MAYBE_OVERTAKEN: &str = "maybe overtaken: the search of the source cannot tell";
+
 /// A control request that is ready to be sent.
 #[derive(Clone, Debug)]
 pub struct PreparedRequest {
@@ -24,6 +27,8 @@ pub struct PreparedRequest {
     pub obstacle: Option<String>,
     /// Set if the request releases a key: the number of records that wait behind it.
     pub releases: Option<usize>,
+    /// Whether `--overtaken` selects the case only because the search of the source cannot tell.
+    pub is_maybe_overtaken: bool,
     pub(crate) task: Partition,
     pub(crate) command: Command,
     /// A follow-up that is sent once `command` is applied.
@@ -82,7 +87,7 @@ impl From<DlqError> for PrepareError {
 /// What sending some requests would do.
 #[derive(Debug)]
 pub struct RequestPreview<'a> {
-    /// Those with an obstacle come first.
+    /// Those with an obstacle come first, and then those that are maybe overtaken.
     pub requests: Vec<&'a PreparedRequest>,
     /// The number of requests with an obstacle.
     pub refused: usize,
@@ -91,7 +96,7 @@ pub struct RequestPreview<'a> {
 impl<'a> RequestPreview<'a> {
     pub fn of(requests: &'a [PreparedRequest]) -> Self {
         let mut requests = Vec::from_iter(requests);
-        requests.sort_by_key(|request| request.obstacle.is_none());
+        requests.sort_by_key(|request| (request.obstacle.is_none(), !request.is_maybe_overtaken));
         let refused = requests.partition_point(|request| request.obstacle.is_some());
         Self { requests, refused }
     }
@@ -150,7 +155,11 @@ pub fn send(
             .map(|prepared| (prepared.task, prepared.command.clone()));
         let responses = control.ask(action.actor, client.now(), commands, &mut progress)?;
         let outcomes = requests.iter().zip(responses).map(|(prepared, response)| {
-            RequestOutcome::of(prepared.subject.clone(), RequestResult::of(response))
+            let mut outcome = RequestOutcome::of(prepared.subject.clone(), RequestResult::of(response));
+            if prepared.is_maybe_overtaken {
+                outcome.words = format!("{} ({MAYBE_OVERTAKEN})", outcome.words);
+            }
+            outcome
         });
         Ok::<_, DlqError>(Vec::from_iter(outcomes))
     };
@@ -243,7 +252,7 @@ impl PreparedRequest {
     /// The same request for a record that a key waits for, if it has a `backlog`.
     #[must_use]
     pub fn releasing(self, backlog: Option<&Backlog>, fate: BacklogFate) -> Self {
-        let Some(backlog) = backlog.filter(|_| self.obstacle.is_none()) else {
+        let (Some(backlog), None) = (backlog, &self.obstacle) else {
             return self;
         };
         Self {
@@ -334,6 +343,7 @@ mod tests {
             subject: subject.clone(),
             obstacle: None,
             releases: None,
+            is_maybe_overtaken: false,
             task: Partition(0),
             command: Command::Cancel {
                 lane: "source".to_owned(),

@@ -1,7 +1,7 @@
 //! Reasons why a result is incomplete or unreliable. They are collected while topics are read, and
 //! reported with the result.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use redrive_core::record::position::{OffsetRange, Partition, TopicName};
+use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
 use redrive_kafka::client::config::Isolation;
 use redrive_kafka::reader::range_reader::RangeReader;
@@ -42,6 +43,9 @@ pub enum Warning {
     /// No recent source record has the tenant of a pause. `nearest` is a similar name that one has,
     /// unless names are masked.
     UnknownTenant { nearest: Option<String> },
+    /// This many of the selected records count as overtaken only because the search of the source
+    /// cannot tell.
+    MaybeOvertaken { records: usize },
 }
 
 /// The open transactions that hide the end of a topic, for callers that read it without a
@@ -69,6 +73,8 @@ pub(crate) struct ReadWarnings {
     /// The registry's error, if a key could not be decoded for a filter.
     key_error: RefCell<Option<String>>,
     pub(crate) unknown_tenant: RefCell<Option<Warning>>,
+    /// The count of [`Warning::MaybeOvertaken`].
+    pub(crate) maybe_overtaken: Cell<usize>,
 }
 
 impl ReadWarnings {
@@ -100,13 +106,19 @@ impl ReadWarnings {
             .key_error()
             .map(|error| Warning::KeysNotDecoded { error });
         let unknown_tenant = self.unknown_tenant.borrow().clone();
-        lost.chain(not_decoded).chain(unknown_tenant).collect()
+        let records = self.maybe_overtaken.get();
+        let maybe_overtaken = (records > 0).then_some(Warning::MaybeOvertaken { records });
+        lost.chain(not_decoded)
+            .chain(unknown_tenant)
+            .chain(maybe_overtaken)
+            .collect()
     }
 
     pub(crate) fn clear(&self) {
         self.history_lost.take();
         self.key_error.take();
         self.unknown_tenant.take();
+        self.maybe_overtaken.take();
     }
 }
 
@@ -123,6 +135,9 @@ impl Warning {
             Self::KeysNotDecoded { .. } => "try again later, or pass the key's bytes as base64:…",
             Self::UnknownTenant { .. } => {
                 "check the name; a pause accepts any name, and lasts until you resume that name"
+            }
+            Self::MaybeOvertaken { .. } => {
+                "the handler may have no newer data for them; check that, for example with `redrive trace --key KEY`, before you close them"
             }
         }
     }
@@ -181,6 +196,11 @@ impl fmt::Display for Warning {
                     .iter()
                     .try_for_each(|name| write!(f, "; did you mean `{}`?", name.escape_debug()))
             }
+            Self::MaybeOvertaken { records } => write!(
+                f,
+                "{} as overtaken only because the search of the source cannot tell",
+                agreeing(*records, "record counts", "records count")
+            ),
             Self::KeysNotDecoded { error } => {
                 write!(
                     f,

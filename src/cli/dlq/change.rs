@@ -286,6 +286,7 @@ fn print_dry_run(
                 "would_ask": action.what,
                 "obstacle": request.obstacle,
                 "skips_version": request.skips(),
+                "maybe_overtaken": request.is_maybe_overtaken,
                 "releases": releases,
                 "backlog": backlog,
             })
@@ -330,7 +331,10 @@ fn print_dry_run(
                 }
             }
         });
-        let effect = why.or(skips).or(releases);
+        let doubt = request
+            .is_maybe_overtaken
+            .then(|| request::MAYBE_OVERTAKEN.to_owned());
+        let effect = why.or(doubt).or(skips).or(releases);
         vec![request.subject.clone(), effect.unwrap_or_default()]
     };
     table::print(out, listed.iter().map(to_row))?;

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use crate::cli::context::DlqContext;
+use redrive_core::state::source_scan::is_in_offset_order;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::replay::{ReplayMode, ReplaySpec};
 use redrive_ops::error::DlqError;
@@ -23,7 +24,11 @@ fn ways_on(order: &ReplaySpec, context: &DlqContext) -> Vec<String> {
     arguments.extend(order.options.confirmations().map(str::to_owned));
     arguments.push("--send-overtaken".to_owned());
     let send = context.command(command, &arguments);
-    let other = if order.kind == ReplayMode::Resend {
+    let policy = &context.client.pipeline().policy;
+    let other = if order.kind == ReplayMode::Resend && !is_in_offset_order(policy) {
+        "if they are states: with `due`, the source does not show which is the newest, so check the handler's data first"
+            .to_owned()
+    } else if order.kind == ReplayMode::Resend {
         "if they are states: resend up to the end of the source, which also sends the later records"
             .to_owned()
     } else {

@@ -170,10 +170,14 @@ pub fn is_scannable(origin: &Origin, policy: &Policy, task: Partition, grown_at:
 }
 
 /// Returns whether such a scan finds every record that can have overtaken the one at `position`.
-///
-/// Under `order = "key"`, a delayed record joins its key when it is due. Its offset can be lower, and
-/// the source may have deleted it before then.
 pub fn finds_overtaking(position: &Origin, policy: &Policy, task: Partition) -> bool {
-    let is_in_offset_order = policy.due.is_none() || policy.order.is_strict();
-    is_in_offset_order && is_scannable(position, policy, task, Offset(0))
+    is_in_offset_order(policy) && is_scannable(position, policy, task, Offset(0))
+}
+
+/// Returns whether the records of a key have their turns in the order of their offsets.
+///
+/// Except under `strict`, a delayed record joins its key when it is due. The source may have deleted it
+/// before then, so a scan of lower offsets would prove nothing either.
+pub fn is_in_offset_order(policy: &Policy) -> bool {
+    policy.due.is_none() || policy.order.is_strict()
 }

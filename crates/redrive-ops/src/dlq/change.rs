@@ -133,7 +133,8 @@ enum LaterVersions {
     Blocked,
 }
 
-/// Covers each case, its claim version and whether it has an obstacle, in any order of `requests`.
+/// Covers each case, its claim version, and whether it has an obstacle or is maybe overtaken, in any order
+/// of `requests`.
 pub(crate) fn digest(requests: &[PreparedRequest]) -> Digest {
     let version = |prepared: &PreparedRequest| {
         if let Command::Case { seen, .. } = prepared.command.without_backlog() {
@@ -150,6 +151,7 @@ pub(crate) fn digest(requests: &[PreparedRequest]) -> Digest {
                 &prepared.subject,
                 version(prepared),
                 prepared.obstacle.is_some(),
+                prepared.is_maybe_overtaken,
             )
         })
         .collect();
@@ -176,12 +178,17 @@ pub fn prepare_changes(
     let now = client.now();
     let policy = &client.pipeline.policy;
     let mut filter = terms.read(default_states(change), now)?;
-    filter.found_overtaken = Replayer::new(client).overtaken_cases(terms, &actor.by)?;
+    let mut unknown = BTreeSet::new();
+    if let Some(overtaken) = Replayer::new(client).overtaken_cases(terms, &actor.by)? {
+        filter.found_overtaken = Some(overtaken.all);
+        unknown = overtaken.unknown;
+    }
     let prepared = |task, id: &CaseId, case: &Case| {
         let obstacle = change.of(case, &actor.by, policy.deadline, now).err();
         PreparedRequest {
             subject: id.to_string(),
             releases: None,
+            is_maybe_overtaken: false,
             obstacle,
             task,
             command: Command::Case {
@@ -216,6 +223,7 @@ pub fn prepare_changes(
         };
         requests.push(PreparedRequest {
             then: missing,
+            is_maybe_overtaken: unknown.contains(&(task, letter.place.offset)),
             ..prepared(task, &letter.id, &letter.case)
         });
         ControlFlow::Continue(())
@@ -244,6 +252,10 @@ pub fn prepare_changes(
         }
     }
     named.check()?;
+    let guessed = requests
+        .iter()
+        .filter(|prepared| prepared.is_maybe_overtaken && prepared.obstacle.is_none());
+    client.read_warnings.maybe_overtaken.set(guessed.count());
     if matches!(change, Change::Close(..)) {
         requests = add_backlogs(client, requests, *backlog)?;
     }

@@ -73,6 +73,8 @@ enum InSource {
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     pub(super) overtaken: BTreeSet<ReadAt>,
+    /// Those that count as overtaken only because the search cannot tell.
+    pub(super) unknown: BTreeSet<ReadAt>,
     /// The last record of its key that the job sends after a record which depends on it.
     pub(super) sent_through: BTreeMap<ReadAt, Offset>,
     /// How many passes over the dead letter topic a record must be sent ahead of the others, because
@@ -285,6 +287,9 @@ impl Schedule {
             };
             let Some(through) = through else {
                 self.overtaken.insert(record.at);
+                if !record.is_placed() {
+                    self.unknown.insert(record.at);
+                }
                 continue;
             };
             if is_sent(record) {

@@ -71,6 +71,13 @@ impl ReplayPlan<'_> {
     }
 }
 
+/// The records that a plan leaves out as overtaken.
+pub(in crate::dlq) struct OvertakenCases {
+    pub(in crate::dlq) all: BTreeSet<ReadAt>,
+    /// Those for which the search of the source cannot tell.
+    pub(in crate::dlq) unknown: BTreeSet<ReadAt>,
+}
+
 /// Plans replays and starts their jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct Replayer<'a> {
@@ -130,7 +137,7 @@ impl<'a> Replayer<'a> {
         &self,
         filter: &FilterArgs,
         by: &str,
-    ) -> Result<Option<BTreeSet<ReadAt>>, DlqError> {
+    ) -> Result<Option<OvertakenCases>, DlqError> {
         if !filter.overtaken {
             return Ok(None);
         }

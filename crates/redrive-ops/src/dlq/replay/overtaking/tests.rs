@@ -84,6 +84,20 @@ fn a_record_that_the_source_does_not_show_is_overtaken() {
 }
 
 #[test]
+fn the_records_for_which_the_search_cannot_tell_are_counted_apart() {
+    let letters = [
+        (1, Basis::Unknown),
+        (2, Basis::Searched),
+        (4, Basis::Searched),
+        (5, Basis::Tracked(Tracked::Overtaken)),
+    ];
+    let plan = searched(&letters, &[&[4, 5, 6].map(written)], &Places::new());
+    let schedule = plan.schedule(|_| true);
+    let unknown = Vec::from_iter(schedule.unknown.iter().map(|at| at.1.0));
+    assert_eq!((schedule.overtaken.len(), unknown), (4, vec![0, 1]));
+}
+
+#[test]
 fn only_a_later_record_in_another_partition_overtakes() {
     let overtaken = |other| {
         let source: [&[_]; 2] = [&[written(5)], &[written(other)]];

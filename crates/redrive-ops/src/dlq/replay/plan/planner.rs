@@ -24,7 +24,7 @@ use crate::dlq::replay::mirror_place::{PlaceSearch, Places};
 use crate::dlq::replay::overtaking::{Overtaking, ReadAt, Schedule};
 use crate::dlq::replay::overwrite::{self, Unranked};
 use crate::dlq::replay::plan::candidate::{Candidate, apply_predictions, keep_oldest};
-use crate::dlq::replay::plan::{Preview, ReplayPlan, unmatched};
+use crate::dlq::replay::plan::{OvertakenCases, Preview, ReplayPlan, unmatched};
 use crate::dlq::replay::remainder::Remainder;
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec, copy};
 use crate::dlq::select::{CaseReader, NamedCases};
@@ -263,7 +263,9 @@ impl<'a, 'b> Planner<'a, 'b> {
         record.obstacle = obstacle;
         let is_own_origin = self.committed.is_some() && letter.id.origin == letter.place;
         record.name = (!is_own_origin).then(|| self.order.kind.name_of(letter).into());
-        if let Some(failover) = failover.filter(|_| record.is_sought()) {
+        if let Some(failover) = failover
+            && record.is_sought()
+        {
             self.sought.add(failover, &key, letter);
         }
         Ok(true)
@@ -397,9 +399,12 @@ impl<'a, 'b> Planner<'a, 'b> {
     }
 
     /// The records that are overtaken although all others are sent.
-    pub(super) fn overtaken(&self) -> BTreeSet<ReadAt> {
+    pub(super) fn overtaken(&self) -> OvertakenCases {
         let schedule = self.overtaking.schedule(|record| record.obstacle.is_none());
-        schedule.overtaken
+        OvertakenCases {
+            all: schedule.overtaken,
+            unknown: schedule.unknown,
+        }
     }
 
     fn sends_overtaken(&self) -> bool {
@@ -409,8 +414,14 @@ impl<'a, 'b> Planner<'a, 'b> {
 
     /// Applies `--overtaken` and `--send-overtaken` to the records of `topic`.
     fn leave_out_overtaken(&mut self, topic: &TopicName) {
-        let overtaken = self.overtaken();
+        let OvertakenCases {
+            all: overtaken,
+            unknown,
+        } = self.overtaken();
         let sends = self.sends_overtaken();
+        if !sends {
+            self.client.read_warnings.maybe_overtaken.set(unknown.len());
+        }
         let is_only = self.order.filter.overtaken;
         if is_only {
             self.preview.matched = u64::try_from(overtaken.len()).unwrap_or(u64::MAX);

@@ -86,6 +86,10 @@ struct PreviewedCase {
     subject: String,
     /// Why the task owner would refuse the change.
     obstacle: Option<String>,
+    /// Present if `overtaken` selects the case only because the search of the source cannot tell. The
+    /// warning `maybe-overtaken` counts these cases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    maybe_overtaken: Option<bool>,
 }
 
 preview_or_outcomes!(ChangeReply, ChangePreview);
@@ -185,6 +189,7 @@ impl ChangeRequest {
                 .map(|request| PreviewedCase {
                     subject: request.subject.clone(),
                     obstacle: request.obstacle.clone(),
+                    maybe_overtaken: request.is_maybe_overtaken.then_some(true),
                 });
             let keys = ReleasedKeys::of(requests.iter().filter_map(|request| request.releases));
             let [releases, backlog] = change.backlog().split(keys);
