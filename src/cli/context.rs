@@ -113,9 +113,9 @@ impl DlqContext {
         CaseReader::of(&self.client, dlq_source).with_case_numbers(&without_pipeline(typed))
     }
 
-    /// A filter as arguments for a suggested command, with the masks applied.
+    /// A filter as arguments for a suggested command, with placeholders for the masked values.
     pub(super) fn arguments(&self, terms: &FilterArgs) -> Vec<String> {
-        let words = terms.words(&self.client.redactor());
+        let words = terms.suggested_words(&self.client.redactor());
         words.into_iter().map(String::from).collect()
     }
 

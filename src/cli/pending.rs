@@ -326,12 +326,8 @@ fn note_unselected(
 ) -> Result<()> {
     let count = PendingRecords::new(&context.client).unselected_source(selection, action)?;
     if count > 0 {
-        let deferred = PendingSelection {
-            lane: Some(DEFERRED_LANE.to_owned()),
-            ..selection.clone()
-        };
-        let words = deferred.words(&context.client.redactor());
-        let words: Vec<String> = words.into_iter().map(String::from).collect();
+        let mut words = context.arguments(&selection.terms);
+        words.push(format!("--lane={DEFERRED_LANE}"));
         let command = context.command(&format!("pending {word}"), &words);
         // Only the tenant narrows the count.
         let others = FilterArgs {

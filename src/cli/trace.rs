@@ -145,7 +145,7 @@ fn run_in(
         let shown = redactor.condition(flag, text);
         let what = format!("record{topic}{range} has the {what} `{shown}`");
         if flag == "event-id" {
-            let by_key = context.command("trace", &[redactor.argument("key", text).into()]);
+            let by_key = context.command("trace", &[redactor.suggested_argument("key", text).into()]);
             let message = format!("nothing matches: no {what}\nhint: if that is a key: {by_key}");
             return Err(DlqError::NotFound(message).into());
         }
@@ -179,7 +179,7 @@ fn run_in(
             .iter()
             .map(|topic| ("source-topic", topic));
         let words = [(flag, text)].into_iter().chain(topic);
-        let words = words.map(|(flag, text)| redactor.argument(flag, text).into());
+        let words = words.map(|(flag, text)| redactor.suggested_argument(flag, text).into());
         context.next(out, command, &words.collect::<Vec<String>>())?;
     }
     Ok(ExitCode::SUCCESS)

@@ -211,7 +211,8 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
         let age = context.age(job.written);
         fields.add("last heard", format!("from its process {age} ago"));
     }
-    let filter = context.arguments(&job.order.filter).join(" ");
+    let words = job.order.filter.words(&context.client.redactor());
+    let filter = Vec::from_iter(words.into_iter().map(String::from)).join(" ");
     fields.add("filter", if filter.is_empty() { "--all" } else { &filter });
     if !state.has_ended() {
         fields.add("rate", rate(job.rate));

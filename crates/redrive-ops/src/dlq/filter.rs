@@ -175,6 +175,14 @@ impl FilterArgs {
             .collect()
     }
 
+    /// The same for a suggested command, with placeholders for the masked values.
+    pub fn suggested_words(&self, redactor: &Redactor) -> Vec<Redacted> {
+        let conditions = self.conditions().into_iter();
+        conditions
+            .map(|(name, value)| redactor.suggested_argument(&name, &value))
+            .collect()
+    }
+
     /// The filter in its JSON form. A masked number is null.
     pub(crate) fn to_json(&self, redactor: &Redactor) -> Value {
         let mut all = json!(self);

@@ -168,6 +168,30 @@ fn a_filter_converts_to_command_line_arguments() {
 }
 
 #[test]
+fn a_suggested_command_has_placeholders_instead_of_masked_values() {
+    let given = json!({ "key": "k", "event-id": "e", "header": ["a=1"], "reason": "exhausted" });
+    let suggested = |headers| {
+        let mask = Mask {
+            headers,
+            ..Mask::default()
+        };
+        let redactor = Redactor::without_record(&mask, Redaction::Masked);
+        let words = terms(&given).suggested_words(&redactor).into_iter();
+        let mut words = Vec::from_iter(words.map(String::from));
+        words.sort();
+        words.join(" ")
+    };
+    assert_eq!(
+        suggested(vec![HeaderName::new("card")]),
+        "--event-id=EVENT_ID --header=a=VALUE --key=KEY --reason=exhausted"
+    );
+    assert_eq!(
+        suggested(Vec::new()),
+        "--event-id=e --header=a=1 --key=k --reason=exhausted"
+    );
+}
+
+#[test]
 fn pinned_terms_match_the_same_times_later() {
     let pinned = |given: Value| {
         let filter = terms(&given).read(AWAITING, NOW).unwrap().pinned();
