@@ -40,6 +40,7 @@ mod mirror_place;
 mod overtaking;
 mod overwrite;
 pub mod plan;
+mod promises;
 mod remainder;
 mod resend;
 pub(crate) mod results;

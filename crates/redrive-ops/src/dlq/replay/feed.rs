@@ -19,10 +19,7 @@ use crate::dlq::replay::resend::Positions;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, key_order, weight};
 use crate::error::DlqError;
 use redrive_core::record::Record;
-use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
-use redrive_core::state::tail::Place;
-use redrive_core::text::count::counted;
 
 /// The number of records to read ahead, over all partitions.
 const READ_AHEAD: usize = 8_000;
@@ -37,8 +34,6 @@ pub(super) struct PlanReader {
     /// The passes that follow it, the next one last.
     later: BTreeMap<Partition, Vec<VecDeque<Offset>>>,
     sent_through: BTreeMap<ReadAt, Offset>,
-    /// The unsent records on whose promise this process has sent an earlier one, by task and offset.
-    promised: BTreeSet<(Partition, Offset)>,
     ready: BTreeMap<Partition, VecDeque<DeadLetter>>,
     served: Option<Partition>,
     /// The records that this process sends out of offset order.
@@ -76,7 +71,6 @@ impl PlanReader {
             unread: BTreeMap::new(),
             later,
             sent_through: schedule.sent_through,
-            promised: BTreeSet::new(),
             sent_before: SentRuns::new(),
             ready: BTreeMap::new(),
             served: None,
@@ -196,31 +190,6 @@ impl PlanReader {
             }
         }
         Ok(letters)
-    }
-
-    /// These records were taken, and are in the replay topic.
-    pub(super) fn on_sent(&mut self, letters: &[DeadLetter]) {
-        for letter in letters {
-            let task = letter.task;
-            let place = letter.parsed::<Place>(&name::ORDER_PLACE);
-            self.promised.remove(&(task, letter.position().offset));
-            if let Some(place) = place {
-                self.promised.remove(&(task, place.offset));
-            }
-            if let Some(through) = letter.sent_through {
-                self.promised.insert((task, through));
-            }
-        }
-    }
-
-    /// The warning for a job that ends now, if it has sent an overtaken record without its successor.
-    pub(super) fn broken_promises(&self) -> Option<String> {
-        (!self.promised.is_empty()).then(|| {
-            format!(
-                "the handler may now have older data for {}, whose later records were not sent; run the command again to send them",
-                counted(self.promised.len(), "key")
-            )
-        })
     }
 
     /// Returns records that were taken and not sent, so that they are taken again first.
@@ -350,10 +319,6 @@ fn detach(mut record: Record) -> Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dlq::dead_letter::origin_headers;
-    use crate::record::record;
-    use redrive_core::record::position::Origin;
-    use redrive_core::time::Timestamp;
 
     const TASK: Partition = Partition(0);
 
@@ -379,23 +344,6 @@ mod tests {
         let left = reader.ranges();
         let runs = [(5, 6), (8, 8)].map(|(first, last)| ((TASK, Offset(first)), Offset(last)));
         assert_eq!(reader.sent_ahead(&left), SentRuns::from(runs));
-    }
-
-    #[test]
-    fn a_job_that_ends_between_two_records_of_a_key_says_so() {
-        let letter = |origin, sent_through| {
-            let born = Timestamp::from_millis(1);
-            let headers = origin_headers(&Origin::read(origin).unwrap(), born).to_vec();
-            let record = record(born, None, None, headers);
-            let mut letter = DeadLetter::new(&TopicName::new("dlq"), TASK, record);
-            letter.sent_through = sent_through;
-            letter
-        };
-        let mut reader = reader();
-        reader.on_sent(&[letter("s/0/1", Some(Offset(4))), letter("s/0/2", None)]);
-        assert!(reader.broken_promises().unwrap().contains("1 key,"));
-        reader.on_sent(&[letter("s/0/4", None)]);
-        assert_eq!(reader.broken_promises(), None);
     }
 
     #[test]

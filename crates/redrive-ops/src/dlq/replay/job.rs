@@ -75,6 +75,8 @@ pub struct Job {
     pub results: BTreeMap<String, u64>,
     /// How many of the recovered records the filter has excluded.
     pub(super) filtered: u64,
+    /// At most this many keys have had a record applied whose promised later one has not recovered.
+    pub(super) older_keys: u64,
     /// Messages for the first records that failed or were dropped.
     pub troubles: Vec<String>,
     /// Messages for results that differ from `--expect`.
@@ -163,7 +165,7 @@ impl Job {
     }
 
     /// Whether the job finished with the expected results, or without failures if none were
-    /// specified, and no record was overtaken.
+    /// specified, no record was overtaken, and no key is left at an older record.
     pub fn is_success(&self) -> bool {
         let is_judged = self.order.options.expect.is_some()
             || !self.results.contains_key(ReplayResult::Failed.as_str());
@@ -172,6 +174,7 @@ impl Job {
             && is_judged
             && self.lost == 0
             && self.overtaken() == 0
+            && self.older_keys == 0
     }
 
     /// Whether a process runs it.

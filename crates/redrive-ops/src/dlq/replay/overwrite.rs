@@ -43,6 +43,17 @@ pub(super) fn warning(
     ))
 }
 
+/// The warning for a replay that sends `count` dead letters on the promise of later ones. If such a
+/// later one has taken effect although it failed, a handler can ignore its repeat, and no result shows that.
+pub(super) fn deduplication_warning(count: usize) -> Option<String> {
+    (count > 0).then(|| {
+        format!(
+            "{} sent before a later record of the same key that may have taken effect; a handler that has applied the later one and ignores its repeat keeps the older data",
+            agreeing(count, "record is", "records are")
+        )
+    })
+}
+
 /// With `version = "offset"`, the records for which a worker would scan the source.
 pub(super) struct Unranked {
     hasher: KeyHasher,

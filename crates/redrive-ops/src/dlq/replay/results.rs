@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::client::PipelineClient;
+use crate::dlq::replay::promises::Promises;
 use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
 use redrive_core::operator::case::Receipt;
@@ -34,6 +35,8 @@ pub(crate) struct ReplayResults {
     pub(crate) troubles: Vec<String>,
     /// Whether `failures_in_100` was ever reached.
     pub(super) has_tripped: bool,
+    /// Only the process that sends the records knows them.
+    pub(super) promises: Promises,
     failures_in_100: Option<usize>,
     recent: VecDeque<bool>,
     followed: Option<(RangeReader, TopicName)>,
@@ -105,6 +108,7 @@ impl ReplayResults {
             taken: 0,
             troubles,
             has_tripped: false,
+            promises: Promises::default(),
             failures_in_100,
             recent,
             followed: None,
@@ -130,6 +134,7 @@ impl ReplayResults {
         if result == ReplayResult::Waiting {
             return;
         }
+        self.promises.on_result(&subject, result);
         *self.counts.entry(result).or_default() += 1;
         self.filtered += u64::from(result == ReplayResult::Recovered && words == FILTERED_NOTE);
         if matches!(

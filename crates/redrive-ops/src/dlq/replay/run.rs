@@ -55,6 +55,8 @@ pub struct Runner<'a> {
     /// The most records in a transaction. Halved when the replay topic refuses one, until that
     /// record is sent alone.
     transaction_size: u64,
+    /// The [`Job::older_keys`] of earlier processes. This one does not know which keys they are.
+    older_keys_before: u64,
 }
 
 impl<'a> Replayer<'a> {
@@ -106,6 +108,7 @@ impl<'a> Replayer<'a> {
         let id = id.clone();
         let written = self.client.monotonic();
         let transaction_size = u64::MAX;
+        let older_keys_before = job.older_keys;
         let mut runner = Runner {
             client: self.client,
             actor,
@@ -119,6 +122,7 @@ impl<'a> Replayer<'a> {
             commands,
             written,
             transaction_size,
+            older_keys_before,
         };
         runner.table.apply_commands(&mut runner.job);
         runner.write(vec![AuditLog::new(self.client).record(
@@ -270,14 +274,22 @@ impl<'a> Runner<'a> {
                 .entry(EVIDENCE_LOST.to_owned())
                 .or_default() += lost;
         }
+        // The job's record in this transaction must count them, because the process may die after it.
+        let kind = self.job.order.kind;
+        for letter in &letters {
+            self.results.promises.on_sent(kind, letter);
+        }
         match self.try_write(lines) {
             Ok(()) => {
-                self.feed.on_sent(&letters);
                 self.transaction_size = self.transaction_size.saturating_mul(2);
                 Ok(count)
             }
             Err(WriteError::Refused { topic, detail, .. }) if topic == *replay => {
                 self.job.sent -= count;
+                for name in letters.iter().map(|letter| kind.name_of(letter)) {
+                    let promises = &mut self.results.promises;
+                    promises.on_result(&name, ReplayResult::Dropped);
+                }
                 self.transaction_size = (count / 2).max(1);
                 if let [letter] = letters.as_slice() {
                     self.leave_out(letter, &detail);
@@ -348,10 +360,7 @@ impl<'a> Runner<'a> {
         }
         self.job
             .note(&self.results, &self.rules.expect, self.client.wording());
-        if let Some(warning) = self.feed.broken_promises() {
-            let causes = self.job.why.take().into_iter().chain([warning]);
-            self.job.why = Some(Vec::from_iter(causes).join("; "));
-        }
+        self.job.older_keys = self.older_keys();
         let action = AuditAction {
             actor: &self.actor,
             what: format!("end {}", self.id),
@@ -360,6 +369,7 @@ impl<'a> Runner<'a> {
         let words = [self.job.state.as_str().to_owned()]
             .into_iter()
             .chain(self.job.why.clone())
+            .chain(self.job.older_data())
             .chain(self.job.differences.clone());
         let line = AuditLog::new(self.client).record(
             &action,
@@ -389,9 +399,21 @@ impl<'a> Runner<'a> {
         } else {
             self.feed.ranges()
         };
+        self.job.older_keys = self.older_keys();
         self.job.set_sent_runs(&self.feed.sent_ahead(&left));
         self.job.left = left.iter().map(ToString::to_string).collect();
         JobStore::new(self.client).entry("job", &self.id, &self.job)
+    }
+
+    fn older_keys(&self) -> u64 {
+        let recovered = self.results.count(ReplayResult::Recovered);
+        let has_kept_all = recovered >= self.job.planned && self.job.overtaken() == 0;
+        let before = if has_kept_all {
+            0
+        } else {
+            self.older_keys_before
+        };
+        before + self.results.promises.open_count()
     }
 
     fn counts(&self) -> Value {

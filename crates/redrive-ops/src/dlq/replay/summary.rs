@@ -1,10 +1,11 @@
 //! States how many records of a job were applied, and why the others were not.
 
 use crate::dlq::no_call::NoCall;
-use crate::dlq::replay::job::Job;
+use crate::dlq::replay::job::{Job, JobState};
 use crate::dlq::replay::left_out::OVERTAKEN;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::replay::ReplayResult;
+use redrive_core::text::count::counted;
 
 impl Job {
     /// The number of records for which the handler has succeeded, or that were returned to their
@@ -50,7 +51,18 @@ impl Job {
         ];
         let others = others.into_iter().filter(|(count, ..)| *count > 0);
         let others = others.map(|(count, cause, why)| format!("{count} {cause}: {why}"));
-        [first].into_iter().chain(others).collect()
+        let lines = [first].into_iter().chain(others);
+        lines.chain(self.older_data()).collect()
+    }
+
+    /// The warning for a job that has stopped sending between two records of a key.
+    pub(super) fn older_data(&self) -> Option<String> {
+        (self.older_keys > 0 && self.state != JobState::Running).then(|| {
+            format!(
+                "the handler may now have older data for up to {}: an earlier record was sent, but the last one has not recovered in this job; replay or resend it",
+                counted(self.older_keys, "key")
+            )
+        })
     }
 
     fn count(&self, result: ReplayResult) -> u64 {
@@ -98,6 +110,19 @@ mod tests {
             assert!(!job.is_success());
             assert!(job.summary()[1].starts_with("2 overtaken: "));
         }
+    }
+
+    #[test]
+    fn a_key_that_is_left_at_an_older_record_fails_the_job_and_is_reported_once_it_stops() {
+        let job = |state| {
+            let results = json!({"recovered": 1, "dropped": 1});
+            let job = json!({"state": state, "results": results, "older_keys": 1});
+            serde_json::from_value::<Job>(job).unwrap()
+        };
+        let is_reported = |state| job(state).summary().concat().contains("up to 1 key:");
+        let states = ["running", "interrupted", "cancelled", "done"];
+        assert_eq!(states.map(is_reported), [false, true, true, true]);
+        assert!(!job("done").is_success());
     }
 
     #[test]

@@ -547,6 +547,11 @@ impl<'a, 'b> Planner<'a, 'b> {
                 self.has_unknown_keys,
                 preview.sent_overtaken,
             )
+            .or_else(|| match order.kind {
+                ReplayMode::Replay => overwrite::deduplication_warning(schedule.sent_through.len()),
+                // An edit has one record. A handler that ignores repeats ignores the whole resend.
+                ReplayMode::Edit | ReplayMode::Resend => None,
+            })
         } else {
             None
         };
