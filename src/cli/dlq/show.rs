@@ -183,8 +183,11 @@ fn next_command(details: CaseDetails, topic: Option<&str>) -> (String, Option<St
         (None, _) => ("dlq groups", None),
     };
     let is_replay = command.starts_with("dlq replay") || command.starts_with("dlq edit");
-    let flags = letter.filter(|_| is_replay).map(replay_flags);
-    (format!("{command}{}", flags.unwrap_or_default()), argument)
+    let flags = match letter {
+        Some(letter) if is_replay => replay_flags(letter),
+        Some(_) | None => String::new(),
+    };
+    (format!("{command}{flags}"), argument)
 }
 
 /// The flags without which a replay of the case would be refused.

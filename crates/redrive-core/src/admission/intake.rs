@@ -25,7 +25,7 @@ pub struct Inspection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Intake {
-    /// It goes on to [`admit`](super::admit).
+    /// It continues to [`admit`](super::admit).
     Ready,
     /// As `Ready`, but its due header names this future time.
     Delayed(Timestamp),

@@ -28,7 +28,7 @@ use crate::task::Task;
 /// Checks that the backlog of an order key can be given up now. Returns why not.
 pub(crate) fn check(task: &Task, key: &[u8], policy: &Policy) -> Result<(), String> {
     let store = task.order.store.as_deref();
-    let Some(store) = store.filter(|_| policy.order.parks()) else {
+    let (Some(store), true) = (store, policy.order.parks()) else {
         let pipeline = &policy.name;
         return Err(format!(
             "with the `order` of pipeline `{pipeline}`, no record waits behind a retry or a dead letter"

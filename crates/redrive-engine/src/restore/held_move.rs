@@ -27,7 +27,10 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// Takes the entries that `order` has no use for out of the restored keys.
 pub(super) fn take_leftovers(found: &mut Restored, order: &OrderPolicy) -> Leftovers {
-    let Some(keys) = found.keys.as_deref_mut().filter(|_| !order.holds()) else {
+    if order.holds() {
+        return Leftovers::default();
+    }
+    let Some(keys) = found.keys.as_deref_mut() else {
         return Leftovers::default();
     };
     let held = std::mem::take(&mut keys.held).into_entries();

@@ -40,7 +40,8 @@ pub(super) fn begin(task: &mut Task, found: &Restored, cx: &Context<'_>) -> Scan
         && task.control.has_loss()
         && !found.mark.is_some_and(|mark| mark.has_stale_blockers());
     let keeps_blockers = may_be_lost || task.order.has_unread_tier();
-    let unconfirmed = task.order.start_scan().filter(|_| !keeps_blockers);
+    let unconfirmed = task.order.start_scan();
+    let unconfirmed = if keeps_blockers { None } else { unconfirmed };
     Scan {
         lanes: unread_lanes(task).collect(),
         stored: None,

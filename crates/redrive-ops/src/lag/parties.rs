@@ -196,7 +196,7 @@ impl Evidence {
             dead_letters,
             is_strict: policy.order.is_strict(),
             delays_hold_keys: policy.order.is_strict() && policy.due.is_some(),
-            first_retry: first_tier.filter(|_| policy.order.parks()),
+            first_retry: if policy.order.parks() { first_tier } else { None },
             ..Self::default()
         }
     }

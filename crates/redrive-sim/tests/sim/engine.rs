@@ -505,10 +505,10 @@ fn corrupt_position(bug: Bug, write: &mut Write) -> bool {
 
 /// A state entry for the key of an output.
 fn tail_of_output(write: &Write) -> Option<Write> {
-    let key = write
-        .key
-        .as_ref()
-        .filter(|_| write.target == Target::Output)?;
+    if write.target != Target::Output {
+        return None;
+    }
+    let key = write.key.as_ref()?;
     let tail = Tail {
         epoch: OrderEpoch(0),
         first: Offset(0),

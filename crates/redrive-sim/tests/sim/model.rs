@@ -182,8 +182,7 @@ impl Journal {
     pub(crate) fn check(&self, policy: &Policy) -> Result<(), Finding> {
         // A scheduled record joins its key when it is due.
         let is_scheduled = |root: &RecordOrigin| {
-            let due = policy.due.as_ref().filter(|_| !policy.order.is_strict());
-            due.is_some_and(|header| {
+            !policy.order.is_strict() && policy.due.as_ref().is_some_and(|header| {
                 lineage::text(&self.records[root].headers, header.as_str()).is_some()
             })
         };

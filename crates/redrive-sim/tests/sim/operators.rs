@@ -166,10 +166,9 @@ impl World {
                 }
         );
         // The runs of a calm plan are compared, and a backlog depends on the scheduling.
-        let key =
-            order_key(order, record).filter(|_| ends_wait && order.parks() && !self.plan.is_calm());
-        match key {
-            Some(key) if self.random.chance(25) => command.with_backlog(key.into()),
+        let may_give_up = ends_wait && order.parks() && !self.plan.is_calm();
+        match order_key(order, record) {
+            Some(key) if may_give_up && self.random.chance(25) => command.with_backlog(key.into()),
             _ => command,
         }
     }

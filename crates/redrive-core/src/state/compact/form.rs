@@ -86,8 +86,9 @@ impl Topics {
             rest: bytes,
             topics: self,
         };
-        let value = reader.take().filter(|_| reader.rest.is_empty());
-        value.expect("`unpack` reads what `pack` has written")
+        let value = reader.take();
+        let whole = if reader.rest.is_empty() { value } else { None };
+        whole.expect("`unpack` reads what `pack` has written")
     }
 
     fn write<T: Pack + ?Sized>(&self, value: &T) -> Writer<'_> {

@@ -402,7 +402,7 @@ impl HeldRecords {
         stored: Option<Offset>,
     ) {
         // A recreated state topic repeats offsets, and each offset must identify one record.
-        let stored = stored.filter(|_| stored > self.last_stored);
+        let stored = stored.filter(|offset| Some(*offset) > self.last_stored);
         let stored = self.keys.change(key, |state| {
             let record = state.records.get_mut(&position);
             let record = record.filter(|record| record.stage == HeldStage::Settled)?;

@@ -132,7 +132,7 @@ impl Checker {
                 Topic::State => held_in(record).is_some_and(|(key, ..)| key == STORED),
                 _ => false,
             };
-            if let Some(root) = stored.origin.filter(|_| is_trouble) {
+            if is_trouble && let Some(root) = stored.origin {
                 self.note_trouble(cluster, root);
                 let key = order_key(&self.policy.order, record);
                 let key = key.map(|key| (place.partition, key));

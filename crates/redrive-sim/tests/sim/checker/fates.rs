@@ -274,7 +274,7 @@ impl Checker {
                 || !Exemption::SuccessUndone
                     .covers(is_late && self.may_be_reevaluated(cluster, source.place, key()))
         });
-        let answer = answer.filter(|_| !self.is_given_up_after_call(cluster, source, fate));
+        let answer = if answer.is_some() && self.is_given_up_after_call(cluster, source, fate) { None } else { answer };
         let consumed = &Consumed {
             answer,
             ..*consumed

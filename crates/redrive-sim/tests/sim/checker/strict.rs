@@ -133,7 +133,7 @@ impl Checker {
                 text("redrive-reason"),
                 Some("cancelled" | "predecessor-dead")
             );
-            let Some(key) = key.filter(|_| stops) else {
+            let (Some(key), true) = (key, stops) else {
                 self.strict.finished.insert(root);
                 continue;
             };
