@@ -148,7 +148,7 @@ impl KeyView<'_> {
 
     /// Whether a later record of the key may have overtaken this one. Only a replay can be overtaken.
     pub fn standing(&self, envelope: &Envelope) -> Standing {
-        // After a reset of the offsets, a key also waits for replays that have never had their turn.
+        // A blocker is matched by position, so a replay that was never called can match another's retry.
         let is_retried = self.retry == Some(BlockedBy::Itself) && envelope.life.executions > 0;
         if self.epoch.is_none()
             || envelope.life.replay.is_none()

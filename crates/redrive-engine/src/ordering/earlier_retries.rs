@@ -64,7 +64,7 @@ fn add_blocker(
     if state.is_some_and(|state| state.blockers.waits(&origin)) {
         return;
     }
-    // It has not had its turn. As a blocker, it would be called although a later record has overtaken it.
+    // It has not had its turn, so the later records of its key must not wait for it.
     if envelope.life.replay.is_some() && !was_called(envelope) {
         return;
     }
