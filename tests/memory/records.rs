@@ -7,6 +7,8 @@ use bytes::Bytes;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Partition, WriterId};
+use redrive_core::state::Keys;
+use redrive_core::state::guard::KeyHasher;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::event::{LaneStart, Restored, TransactionResult};
 use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
@@ -19,7 +21,7 @@ use redrive_testkit::allocator::count;
 /// A unique id would be one more allocation.
 const TOPOLOGY: &str = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.work]\nsource = 'in'\noutput = 'out'\n\
                         start = 'latest'\nretry.tiers = ['5s']\nhandler.passthrough = {}\n\
-                        order = 'none'\nidentity.default-id = 'origin'";
+                        identity.default-id = 'origin'";
 
 fn record(offset: i64) -> Record {
     let bytes = Bytes::from(offset.to_string());
@@ -69,8 +71,10 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
                         .topic_lanes()
                         .map(|_| LaneStart::Committed(Offset(0)))
                         .collect();
+                    let keys = Keys::for_order(KeyHasher::new(1), &policy.order);
                     let found = Box::new(Restored {
                         lanes,
+                        keys: Some(Box::new(keys)),
                         ..Restored::default()
                     });
                     events.push_back(Input::Restored(RestoredTask {
