@@ -145,7 +145,8 @@ fn run_in(
         let shown = redactor.condition(flag, text);
         let what = format!("record{topic}{range} has the {what} `{shown}`");
         if flag == "event-id" {
-            let by_key = context.command("trace", &[redactor.suggested_argument("key", text).into()]);
+            let by_key =
+                context.command("trace", &[redactor.suggested_argument("key", text).into()]);
             let message = format!("nothing matches: no {what}\nhint: if that is a key: {by_key}");
             return Err(DlqError::NotFound(message).into());
         }

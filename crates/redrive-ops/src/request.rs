@@ -155,7 +155,8 @@ pub fn send(
             .map(|prepared| (prepared.task, prepared.command.clone()));
         let responses = control.ask(action.actor, client.now(), commands, &mut progress)?;
         let outcomes = requests.iter().zip(responses).map(|(prepared, response)| {
-            let mut outcome = RequestOutcome::of(prepared.subject.clone(), RequestResult::of(response));
+            let mut outcome =
+                RequestOutcome::of(prepared.subject.clone(), RequestResult::of(response));
             if prepared.is_maybe_overtaken {
                 outcome.words = format!("{} ({MAYBE_OVERTAKEN})", outcome.words);
             }

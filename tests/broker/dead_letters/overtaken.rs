@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 use super::incident::{Incident, NONE_FAILS, assert_contains, ends, file, lines, states};
 use crate::control::redrive;
 use crate::fixture::{TestPipeline, origin_of, runtime};
-use crate::handler::{Behaviour, HttpHandler};
+use crate::handler::{Behaviour, HttpHandler, now};
 use crate::process::eventually;
+use crate::produce::{RawRecord, produce_raw};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -189,4 +190,40 @@ fn the_replay_limit_is_named_and_does_not_keep_a_key_stopped() {
     assert_contains(&shown, &["next: redrive dlq replay --ignore-max-replays"]);
     incident.run(0, &format!("{replay} --ignore-max-replays"));
     incident.fixture.await_outputs(2);
+}
+
+#[test]
+fn a_close_shows_the_cases_for_which_the_search_cannot_tell() {
+    let incident = Incident::begin(1, |draft| {
+        draft.tiers(&["30m"]).key("due", "{ header = 'at' }")
+    });
+    let due = now() + 3_600_000;
+    let delayed = RawRecord {
+        timestamp: now(),
+        key: Some("a".into()),
+        value: Some("delayed".into()),
+        headers: vec![("at".into(), Some(due.to_string().into()))],
+    };
+    produce_raw(Kafka::shared(), incident.fixture.source(), 0, &delayed);
+    eventually("the record is pending", || {
+        incident.lines(0, "pending ls").len() == 1
+    });
+    incident.run(0, "pending expedite --key a --yes");
+    incident.fixture.produce([("b", "first")]);
+    incident.await_dead_letters(2);
+    incident.set_failures(NONE_FAILS);
+    incident.fixture.produce([("b", "second")]);
+    incident.fixture.await_outputs(1);
+
+    let warning = "1 record counts as overtaken only because the search";
+    let refusal = incident.run(1, "dlq replay --all");
+    assert_contains(&refusal, &["excluded: 2 overtaken", warning]);
+    let close = "dlq close --overtaken --as stale --note overtaken";
+    let previewed = incident.lines(0, close).into_iter();
+    let doubtful = previewed.filter(|line| line["maybe_overtaken"] == true);
+    let doubtful = Vec::from_iter(doubtful.map(|line| line["subject"].clone()));
+    assert_eq!(doubtful, [json!(incident.case(0, 1))]);
+    for command in [close.to_owned(), format!("{close} --yes")] {
+        assert_contains(&incident.run(0, &command), &["maybe overtaken: ", warning]);
+    }
 }

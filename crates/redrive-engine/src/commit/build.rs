@@ -553,7 +553,11 @@ fn mark_after(
         has_withdrawals: task.control.has_withdrawals(),
         has_unordered_retries,
         // A tier that this worker does not read may have retries that no blocker lists.
-        parking: if has_unordered_retries || task.order.has_unread_tier() { None } else { Parking::of(&cx.policy.order) },
+        parking: if has_unordered_retries || task.order.has_unread_tier() {
+            None
+        } else {
+            Parking::of(&cx.policy.order)
+        },
         order_epoch: task.order.tails().map(|tails| tails.epoch),
         lost: loss::lost_after(&task.control, &task.lanes, counts),
         recovery: recovery::info_after(task, counts, cx),

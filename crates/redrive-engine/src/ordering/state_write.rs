@@ -228,7 +228,11 @@ pub(crate) fn write_blockers(
         let unchanged = || failing.as_ref().and_then(|_| held.committed_blockers(key));
         if let Some(blockers) = changed.or_else(unchanged) {
             let value = (!blockers.is_empty()).then(|| blockers.to_bytes());
-            let headers = if blockers.has_retries() { Vec::from_iter(failing) } else { Vec::new() };
+            let headers = if blockers.has_retries() {
+                Vec::from_iter(failing)
+            } else {
+                Vec::new()
+            };
             writes.push(Write {
                 headers: headers.into(),
                 ..write::state_entry(partition, blockers_key(name), value, cx.now.wall)

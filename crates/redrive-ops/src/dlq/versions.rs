@@ -281,7 +281,11 @@ impl Versions<'_> {
         let hash = self.hasher.hash(key);
         let case = record.life.replay.as_ref().and_then(|replay| replay.case);
         let is_own = |id: &CaseId| id.origin == record.origin && case == Some(id.number);
-        let blockers = if order.holds() { keys.blockers.get(key) } else { None };
+        let blockers = if order.holds() {
+            keys.blockers.get(key)
+        } else {
+            None
+        };
         let latest = keys.latest.as_ref();
         let source_order = latest.and_then(|latest| latest.source_order.as_ref());
         KeyView {

@@ -50,7 +50,11 @@ impl HeldKeyList {
         keys.sort_unstable_by_key(|&(named, totals)| (totals.since, &named.key, named.partition));
         let line = |(named, totals): (&NamedKey, &KeyTotals)| {
             let clock = clock_of(&page.clocks, named.partition);
-            let due = if order.mode.is_contiguous() { totals.due } else { None };
+            let due = if order.mode.is_contiguous() {
+                totals.due
+            } else {
+                None
+            };
             HeldKeyRow {
                 source_topic: names.topic(&named.key),
                 key: names.shown(&named.key, redactor),

@@ -196,7 +196,11 @@ impl Evidence {
             dead_letters,
             is_strict: policy.order.is_strict(),
             delays_hold_keys: policy.order.is_strict() && policy.due.is_some(),
-            first_retry: if policy.order.parks() { first_tier } else { None },
+            first_retry: if policy.order.parks() {
+                first_tier
+            } else {
+                None
+            },
             ..Self::default()
         }
     }

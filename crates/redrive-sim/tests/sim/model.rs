@@ -182,9 +182,10 @@ impl Journal {
     pub(crate) fn check(&self, policy: &Policy) -> Result<(), Finding> {
         // A scheduled record joins its key when it is due.
         let is_scheduled = |root: &RecordOrigin| {
-            !policy.order.is_strict() && policy.due.as_ref().is_some_and(|header| {
-                lineage::text(&self.records[root].headers, header.as_str()).is_some()
-            })
+            !policy.order.is_strict()
+                && policy.due.as_ref().is_some_and(|header| {
+                    lineage::text(&self.records[root].headers, header.as_str()).is_some()
+                })
         };
         for line in self.lines(&policy.order) {
             let endings = self.endings_of(&line);

@@ -221,7 +221,8 @@ pub(crate) fn answer(
         };
         return (failed(outage.cause.clone(), outage.retry_after), takes);
     }
-    if let Some(cause) = doom(plan, source, now) && delivery.envelope.life.replay.is_none()
+    if let Some(cause) = doom(plan, source, now)
+        && delivery.envelope.life.replay.is_none()
     {
         return (failed(cause, None), quick);
     }

@@ -56,7 +56,9 @@ pub(super) fn cases(
             case.state.awaits_person() && filter.matches_id_and_time(id, case.opened)
         };
         let mut found = BTreeMap::from_iter(index.cases().filter(is_wanted));
-        if let Some(first) = first && !found.is_empty() {
+        if let Some(first) = first
+            && !found.is_empty()
+        {
             reader.letters(std::slice::from_ref(letters), |letter| {
                 found.remove(&letter.id);
                 if found.is_empty() || letter.record.timestamp > first.plus(CLOCK_ERROR) {

@@ -71,7 +71,11 @@ impl Checker {
             }
             let original = cluster.log(root.place).at(root.offset);
             // With `sources`, only the copy of another producer's record names the topic in its key.
-            let keyed = if root.place.topic == Topic::Source { original } else { None };
+            let keyed = if root.place.topic == Topic::Source {
+                original
+            } else {
+                None
+            };
             let key = order_key(&self.policy.order, &keyed.unwrap_or(letter).record);
             let Some(key) = key else {
                 continue;

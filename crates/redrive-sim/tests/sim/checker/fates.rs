@@ -274,7 +274,11 @@ impl Checker {
                 || !Exemption::SuccessUndone
                     .covers(is_late && self.may_be_reevaluated(cluster, source.place, key()))
         });
-        let answer = if answer.is_some() && self.is_given_up_after_call(cluster, source, fate) { None } else { answer };
+        let answer = if answer.is_some() && self.is_given_up_after_call(cluster, source, fate) {
+            None
+        } else {
+            answer
+        };
         let consumed = &Consumed {
             answer,
             ..*consumed

@@ -63,7 +63,9 @@ impl HeldRecords {
                 requested.insert(offset, (key, *position));
                 left = left.saturating_sub(weight);
             }
-            if ahead > 1 && let Some(after) = position.checked_add(1) {
+            if ahead > 1
+                && let Some(after) = position.checked_add(1)
+            {
                 turns.push_back(((key, after), ahead - 1));
             }
         }

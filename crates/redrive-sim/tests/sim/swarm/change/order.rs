@@ -53,7 +53,9 @@ impl World {
             found.keys = (cleans_up && keys.is_needed()).then_some(keys);
         }
         let offsets = found.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
-        if let Some(offsets) = offsets && found.mark.is_some() {
+        if let Some(offsets) = offsets
+            && found.mark.is_some()
+        {
             offsets.has_history = true;
         }
         let end = |lane| {
