@@ -35,7 +35,7 @@ use redrive_kafka::consumer::epochs::OwnedEpochs;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::copier::{self, CopierThread};
 use redrive_kafka::fail_point;
-use redrive_kafka::restore::restorer::{BackgroundResult, Loss, Restorer};
+use redrive_kafka::restore::restorer::{BackgroundResult, Loss, PastEnd, Restorer};
 use redrive_kafka::task_reader::case_loader::{CaseLoader, LoadRequest};
 use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
@@ -470,7 +470,9 @@ impl WorkerLoop {
             BackgroundResult::Unusable { partition, detail } => {
                 self.reporter.state_unusable(partition, detail)
             }
-            BackgroundResult::BehindEnd { id, next, end } => self.on_past_log_end(id, next, end),
+            BackgroundResult::PastEnd(lanes) => {
+                lanes.iter().for_each(|lane| self.on_past_log_end(lane));
+            }
             BackgroundResult::Source {
                 partitions,
                 asked_by,
@@ -544,15 +546,17 @@ impl WorkerLoop {
         Ok(())
     }
 
-    fn on_past_log_end(&mut self, id: LaneId, next: Offset, end: Offset) {
-        let LaneId { partition, lane } = id;
-        event::task::past_log_end(self.reporter.telemetry(), partition, lane, next, end);
-        if self.fetcher.position(id).is_some() {
-            self.membership.request_restart(partition);
-        } else {
-            // The task is being restored, and the restorer keeps checking the offset.
-            let topic = self.settings.pipeline.topic_of(id.lane);
-            self.reporter.out_of_range(id, topic, next, end);
+    fn on_past_log_end(&mut self, lane: &PastEnd) {
+        let partition = lane.id.partition;
+        if self.fetcher.position(lane.id).is_some() {
+            return self.membership.request_restart(partition);
+        }
+        // The task is being restored, and the restorer keeps checking the offset.
+        let topic = self.settings.pipeline.topic_of(lane.id.lane);
+        self.reporter.out_of_range(lane, topic);
+        if let Some(note) = &lane.note {
+            let source = self.fetcher.source();
+            source.commit_outside_transaction(topic, partition, note);
         }
     }
 

@@ -368,7 +368,8 @@ fn partition_metrics_are_removed_with_the_partition() {
     let telemetry = telemetry(&metrics);
     let lost = |partition| {
         let lane = Lane::Tier(TierIndex(0));
-        event::task::records_lost(&telemetry, partition, lane, Offset(10)..Offset(25), 15);
+        let cause = event::task::LossCause::Deleted;
+        event::task::records_lost(&telemetry, partition, lane, Offset(10)..Offset(25), 15, cause);
     };
     let series = |partition: i32| {
         let labels = format!("lane=\"retry.5s\",partition=\"{partition}\",pipeline=\"payments\"");

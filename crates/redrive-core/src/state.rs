@@ -35,10 +35,12 @@ pub mod guard;
 pub mod job_slots;
 pub mod last_commit;
 pub mod loss;
+pub mod past_end;
 pub mod provenance;
 pub mod recovery;
 pub mod repartition;
 pub(crate) mod restored;
+pub mod resume;
 pub mod returns;
 pub mod source_scan;
 pub mod tail;
@@ -392,14 +394,6 @@ pub fn position_key(lane: &str) -> Bytes {
 pub(crate) fn position_name(key: &[u8]) -> Option<&str> {
     let mut rest = PartReader::of_kind(key, POSITION)?;
     str::from_utf8(rest.last_part()?).ok()
-}
-
-/// Whether the group's offset of one of redrive's own topics was set back behind its checkpoint. The
-/// records in between have their fates, and a finished retry would overwrite what followed it.
-///
-/// An offset within a log that has lost its end is an operator's repair.
-pub fn is_rewound(checkpoint: &LanePosition, committed: Offset, end: Offset) -> bool {
-    committed < checkpoint.offset && checkpoint.offset <= end
 }
 
 impl LanePosition {

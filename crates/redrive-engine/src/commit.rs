@@ -115,7 +115,7 @@ struct OpenTask {
     /// Whether it commits that an operator has accepted repeats.
     accepts_repeats: bool,
     /// The copier's lost offsets that the mark adds.
-    lost_uncopied: u64,
+    lost_uncopied: Option<u64>,
     /// The loss that the state topic has afterwards.
     stored_loss: Option<Lost>,
     /// Whether the task was lost since the transaction began.

@@ -63,7 +63,8 @@ pub enum Input {
         lane: Lane,
         offsets: std::ops::Range<Offset>,
     },
-    /// Source records were deleted before they were copied. The task stores the loss as its own.
+    /// Source records were deleted before they were copied. The task stores the loss as its own. 0 means
+    /// that a tool may have skipped some.
     LostUncopied { partition: Partition, records: u64 },
     /// A lane's topic was deleted, so its offsets cannot be committed.
     TopicDeleted { lane: Lane },

@@ -31,6 +31,10 @@ const WAIT_PER_QUEUED: Duration = Duration::from_micros(100);
 /// The longest such wait. It outlasts a slow commit.
 const MAX_QUEUE_WAIT: Duration = Duration::from_millis(500);
 
+/// A lane whose offset stands still for this long waits for a slow call. It is twenty default commit
+/// intervals, so that ordinary calls that end out of order do not count.
+const SLOW_CALL: Duration = Duration::from_secs(1);
+
 #[derive(Clone, Debug)]
 pub(crate) struct LaneState {
     /// Everything below this offset is committed.
@@ -39,6 +43,8 @@ pub(crate) struct LaneState {
     pub(crate) finished: FinishedOffsets,
     /// When an offset of this lane was last committed; `None` if the group has none.
     pub(crate) committed_at: Option<Monotonic>,
+    /// When this owner last raised `committed`.
+    moved_at: Option<Monotonic>,
     /// No record below this offset is expected any more.
     pub(crate) next_read: Offset,
     /// Offsets below this one that are neither buffered nor in the window need no commit. They are
@@ -135,6 +141,7 @@ impl LaneState {
             committed,
             finished: FinishedOffsets::default(),
             committed_at,
+            moved_at: None,
             next_read: committed,
             passed: committed,
             checkpointed: Checkpointed::Unknown,
@@ -374,8 +381,25 @@ impl LaneState {
     /// Whether no record after the first `count` waits for a handler or a commit. Records that are
     /// not due do not count.
     pub(crate) fn is_idle_after(&self, count: usize, now: Monotonic) -> bool {
-        self.window.len() == count
-            && (self.buffered.is_empty() || self.delayed_until(now).is_some())
+        self.window.len() == count && !self.has_due_buffered(now)
+    }
+
+    /// The finished offsets after the first `count` ready records, if the lane then waits for slow
+    /// calls: it has nothing else left to do, or its offset has stood still for a while.
+    pub(crate) fn finished_behind_slow_calls(
+        &self,
+        count: usize,
+        now: Monotonic,
+    ) -> Option<FinishedOffsets> {
+        let stands_still = self.offset_after(count) == self.committed
+            && self.moved_at.is_none_or(|at| now.since(at) >= SLOW_CALL);
+        if !stands_still && self.has_due_buffered(now) {
+            return None;
+        }
+        let finished = self.finished_after(count);
+        let end = finished.end()?;
+        let has_only_holes = || self.window.offsets_after(count, end).len() + count == self.window.len();
+        (stands_still || has_only_holes()).then_some(finished)
     }
 
     /// Frees the memory of a burst, which every lane of a worker would otherwise keep forever.
@@ -399,10 +423,17 @@ impl LaneState {
         self.committed_records = self.committed_records.saturating_add(count);
         let reached = offset.max(self.end_of(count));
         self.deleted.retain(|(end, _)| *end > reached);
+        if offset > self.committed {
+            self.moved_at = Some(now);
+        }
         self.committed = offset;
         self.finished = finished;
         self.committed_at = Some(now);
         self.window.commit()
+    }
+
+    fn has_due_buffered(&self, now: Monotonic) -> bool {
+        !self.buffered.is_empty() && self.delayed_until(now).is_none()
     }
 
     fn has_crash_suspects(&self) -> bool {

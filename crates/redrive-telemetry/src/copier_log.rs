@@ -127,6 +127,14 @@ impl CopierLog {
         if self.adopted.insert(topic.clone()) {
             info!(pipeline, %topic, "copying a source topic");
         }
+        for (partition, offset) in &plan.reset {
+            error!(
+                pipeline, %topic, %partition, %offset,
+                hint = "the `redrive-origin-*` headers in the input topic show the last copies; then \
+                        run `redrive lag ack`",
+                "a tool has set the copier's offset, and may have moved it past records that are not copied"
+            );
+        }
         if let Some(count) = plan.grown_to {
             let first = usize::try_from(plan.first_count.get()).unwrap_or(usize::MAX);
             info!(pipeline, %topic, count, "a source topic has more partitions");

@@ -392,7 +392,7 @@ impl Families {
             ),
             lost: count(
                 "lost_records_total",
-                "Offsets that were deleted before they were read, counted when skipped; includes transaction markers.",
+                "Offsets that were deleted before they were read, or that a tool has skipped; includes transaction markers.",
                 &["pipeline", "lane", "partition"],
             ),
             copied: count(

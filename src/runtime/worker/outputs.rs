@@ -18,6 +18,7 @@ use redrive_kafka::fail_point;
 use redrive_kafka::restore::restorer::Loss;
 use redrive_kafka::task_reader::case_loader::LoadRequest;
 use redrive_telemetry::event;
+use redrive_telemetry::event::task::LossCause;
 use redrive_topology::model::Pipeline;
 
 impl WorkerLoop {
@@ -141,7 +142,13 @@ impl WorkerLoop {
         let id = LaneId { partition, lane };
         let from = offsets.start;
         let to = offsets.end;
-        self.reporter.records_lost(Loss { id, from, to }, count);
+        let loss = Loss {
+            id,
+            from,
+            to,
+            cause: LossCause::Deleted,
+        };
+        self.reporter.records_lost(loss, count);
     }
 
     fn transact(&mut self, mut transaction: Box<Transaction>) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::runtime::clock::Clock;
 use crate::runtime::worker::decoder::SchemaErrors;
 use redrive_core::record::Record;
-use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
+use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::calls::CallCounts;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
@@ -17,7 +17,7 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
 use redrive_kafka::copier;
 use redrive_kafka::restore::last_commit::Tear;
-use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
+use redrive_kafka::restore::restorer::{Loss, PastEnd, RestoreProgress};
 use redrive_ops::http::health::WorkerHealth;
 use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::dead_letters::DeadLetterHistory;
@@ -325,9 +325,10 @@ impl Reporter {
             id: LaneId { partition, lane },
             from,
             to,
+            cause,
         } = loss;
         if count > 0 {
-            event::task::records_lost(&self.telemetry, partition, lane, from..to, count);
+            event::task::records_lost(&self.telemetry, partition, lane, from..to, count, cause);
         }
     }
 
@@ -485,21 +486,24 @@ impl Reporter {
     }
 
     /// A task cannot start, because a lane's committed offset is past the log end.
-    pub(crate) fn out_of_range(
-        &mut self,
-        id: LaneId,
-        topic: &TopicName,
-        next: Offset,
-        end: Offset,
-    ) {
+    pub(crate) fn out_of_range(&mut self, lane: &PastEnd, topic: &TopicName) {
+        let PastEnd {
+            id,
+            next,
+            end,
+            correction,
+            ..
+        } = *lane;
         let partition = id.partition;
         let by = cause_of(id.lane);
-        if self.tasks.contains_key(&partition) {
+        let is_known = self.blocked.tasks(by, BlockedScope::Range).contains(&partition);
+        if self.tasks.contains_key(&partition) && !is_known {
+            event::task::past_log_end(&self.telemetry, partition, id.lane, next, end, correction);
             event::lane::out_of_range(&self.telemetry, partition, by, self.clock.mono());
             self.blocked.block(BlockedScope::Range, by, &[partition]);
             let detail = format!(
                 "in topic `{topic}`, partition {partition}, the group's offset {next} is past the log \
-                 end offset {end}; stop all workers and reset the offset"
+                 end offset {end}; stop all workers and reset the offset to {correction}"
             );
             self.health.set_required_action(partition, detail);
         }

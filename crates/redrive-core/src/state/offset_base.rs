@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Attempts, LanePosition, PartReader};
+use super::{Attempts, LanePosition, PartReader, PositionAccuracy};
 use crate::config::policy::{OrderKey, OrderPolicy};
 use crate::record::envelope::Envelope;
 use crate::record::headers::input;
@@ -235,9 +235,15 @@ impl Restored {
         let checkpoint = state.checkpoint.as_ref();
         let is_replaced = is_replaced(self, state, source);
         let read_to = checkpoint.map_or(Offset(0), |old| old.offset);
-        // A tool that sets the group's offsets removes the commit mark.
-        let is_reset = start < read_to
-            || self.is_mark_missing && matches!(lane, Some(LaneStart::Committed(_)));
+        // A tool that sets the group's offsets removes the commit mark. Only an exact checkpoint shows
+        // that it has not set them back.
+        let is_exact = checkpoint.is_some_and(|old| old.standing == PositionAccuracy::Exact);
+        let may_be_rewound = match lane {
+            Some(LaneStart::Committed(_)) => true,
+            Some(LaneStart::Fresh(_)) => checkpoint.is_some() && !is_exact,
+            Some(LaneStart::Stale { .. } | LaneStart::Absent) | None => false,
+        };
+        let is_reset = start < read_to || self.is_mark_missing && may_be_rewound;
         if let Some(stored) = state.stored
             && !(is_replaced || is_reset || state.has_grown)
         {
@@ -277,7 +283,7 @@ impl Restored {
 mod tests {
     use super::*;
     use crate::record::position::{InitialPartitionCount, TopicId};
-    use crate::state::{PositionAccuracy, StateEntry};
+    use crate::state::StateEntry;
 
     const NOW: i64 = 1_800_000_000_000_000;
     const STORED: OffsetBase = OffsetBase {
@@ -330,6 +336,21 @@ mod tests {
             state.highest = Some(Version(4 * STEP + 7));
         });
         assert_eq!(grown, (5 * STEP, 60));
+    }
+
+    #[test]
+    fn an_offset_from_a_tool_keeps_the_base_only_at_or_after_an_exact_checkpoint() {
+        let set_to = |offset, standing| {
+            let (base, _) = resume(|state, found| {
+                state.checkpoint.as_mut().unwrap().standing = standing;
+                found.lanes = vec![LaneStart::Fresh(Offset(offset))];
+                found.is_mark_missing = true;
+            });
+            base
+        };
+        let exact = [49, 50, 60].map(|offset| set_to(offset, PositionAccuracy::Exact));
+        assert_eq!(exact, [STEP, 0, 0]);
+        assert_eq!(set_to(60, PositionAccuracy::AtLeast), STEP);
     }
 
     #[test]

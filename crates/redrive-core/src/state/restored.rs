@@ -39,8 +39,8 @@ pub struct Restored {
     pub withdrawn: Withdrawn,
     /// Whether the task has run before but the group no longer has its commit mark.
     pub is_mark_missing: bool,
-    /// The number of offsets deleted unread before the lanes' start offsets. `Some(0)` means that
-    /// the number is unknown.
+    /// The number of unread offsets before the lanes' start offsets, which were deleted or which a
+    /// tool has skipped. `Some(0)` means that the number is unknown.
     pub deleted: Option<u64>,
     /// The offsets that earlier owners have finished out of order, or deferred.
     pub finished: RestoredFinished,
@@ -113,13 +113,13 @@ pub enum LaneStart {
     ///
     /// Without a committed offset, it comes from `start` (source), the log start (tiers) or an
     /// exact position in the state topic. If the committed offset is before the log start, it is
-    /// the log start.
+    /// the log start. An offset that a tool has set for a task that has run is committed again too.
     Fresh(Offset),
-    /// The group has no offset, and the state topic only has a lower bound. Records between `from`
-    /// and `to` may already have been handled. Only the control lane is read until an operator
-    /// accepts that.
+    /// The group has no offset or one from a tool, and the state topic only has a lower bound. Records
+    /// between `from` and `to` may already have been handled. Only the control lane is read until an
+    /// operator accepts that.
     Stale {
-        /// The last recorded position.
+        /// The last recorded position, or the tool's offset.
         from: Offset,
         /// The current end offset.
         to: Offset,

@@ -93,6 +93,8 @@ pub struct Copier {
     changed: BTreeSet<TopicName>,
     closed: Vec<(TopicName, Partition)>,
     uncommitted: BTreeSet<TopicName>,
+    /// The offsets of refused topics, for the next transaction.
+    notes: Vec<(Origin, String)>,
     commit_at: Option<Monotonic>,
     recommit_at: Monotonic,
 }
@@ -170,6 +172,7 @@ impl Copier {
             changed: BTreeSet::new(),
             closed: Vec::new(),
             uncommitted: BTreeSet::new(),
+            notes: Vec::new(),
             commit_at: None,
             recommit_at: now,
             settings,
@@ -245,10 +248,36 @@ impl Copier {
             .iter()
             .find_map(|facts| CopyMark::read(&facts.stored.as_ref()?.metadata));
         let mut first = (0..mark.map_or(1, |mark| mark.first_count.get())).zip(facts);
-        if first.any(|(_, facts)| facts.stored.is_none()) && self.idle.contains(topic, id) {
-            return Plan::new(topic, id, Beginning::Unknown, facts);
+        let may_have_expired =
+            first.any(|(_, facts)| facts.stored.is_none()) && self.idle.contains(topic, id);
+        let beginning = if may_have_expired {
+            Beginning::Unknown
+        } else {
+            self.beginning(topic)
+        };
+        let mut plan = Plan::new(topic, id, beginning, facts)?;
+        // Otherwise a tool has only chosen where the topic starts.
+        if self.was_input_used && beginning != Beginning::Start {
+            let partitions = (0..).map(Partition).zip(facts);
+            plan.reset = partitions
+                .filter_map(|(partition, facts)| Some((partition, facts.reset_to()?)))
+                .collect();
         }
-        Plan::new(topic, id, self.beginning(topic), facts)
+        Ok(plan)
+    }
+
+    /// Keeps a topic with [`Trouble::PastEnd`] refused after it has grown past its offsets.
+    pub fn note_past_end(&mut self, topic: &TopicName, facts: &[PartitionFacts]) {
+        for (partition, facts) in (0..).map(Partition).zip(facts) {
+            if let Some(StoredOffset { next, metadata }) = facts.past_end_note() {
+                let origin = Origin {
+                    topic: topic.clone(),
+                    partition,
+                    offset: next,
+                };
+                self.notes.push((origin, metadata));
+            }
+        }
     }
 
     /// This topic has had offsets. If they expire before it is adopted, it does not count as new.
@@ -428,7 +457,7 @@ impl Copier {
 
     /// The offsets and their metadata for the next transaction. Empty if none is due.
     pub fn take_offsets(&mut self, now: Monotonic) -> Vec<(Origin, String)> {
-        let mut offsets = Vec::new();
+        let mut offsets = mem::take(&mut self.notes);
         let mut takes_all = now >= self.recommit_at;
         if self.older.is_some() && (mem::take(&mut self.is_list_outdated) || takes_all) {
             let mark = self.next_list_mark();

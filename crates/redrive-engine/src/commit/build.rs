@@ -432,7 +432,7 @@ fn plan_task(
     probe: Option<Target>,
     cx: &mut Context<'_>,
 ) -> Option<OpenTask> {
-    let checkpoints = checkpoint::plan(task, &counts, probe, cx.now.mono);
+    let checkpoints = checkpoint::plan(task, &counts, probe, cx);
     let key_writes = KeyWrites::plan(task, &counts);
     let deferrals = plan_deferrals(&task.deferral, &task.lanes, &counts, cx);
     let taken = scope
@@ -443,7 +443,7 @@ fn plan_task(
     let has_writes = !deferrals.is_empty()
         || backlogged != task.deferral.reported_topics
         || !job_slots.is_empty()
-        || task.control.lost_uncopied() > 0
+        || task.control.lost_uncopied().is_some()
         || counts.iter().any(|count| *count > 0)
         || key_writes.are_needed()
         || task.order.has_tombstones()
@@ -462,10 +462,9 @@ fn plan_task(
     let room = room.saturating_sub(stored_tiers.encoded_len());
     let finished = FinishedPlan::new(task, &counts, &checkpoints, room, cx);
     let mut mark = mark_after(task, &counts, &finished, &deferrals, &job_slots, cx);
-    let lost = deferrals
-        .lost()
-        .saturating_add(task.control.lost_uncopied());
-    if lost > 0 {
+    let uncopied = task.control.lost_uncopied();
+    if deferrals.lost() > 0 || uncopied.is_some() {
+        let lost = deferrals.lost().saturating_add(uncopied.unwrap_or(0));
         mark.lost = Some(Lost::after(mark.lost, lost, cx.now.wall));
     }
     let stored_loss = loss::stored_after(task, mark.lost);
@@ -476,7 +475,7 @@ fn plan_task(
         mark,
         deferrals,
         job_slots,
-        offsets: offsets_after(&task.lanes, &counts, cx),
+        offsets: offsets_after(&task.lanes, &counts, mark.resume, cx),
         finished,
         backlogged,
         tiers,
@@ -506,13 +505,20 @@ fn plan_deferrals(
 }
 
 /// The offsets to commit: those that have moved, those that could expire, and always the source's.
-fn offsets_after(lanes: &[LaneState], counts: &[usize], cx: &Context<'_>) -> Vec<(Lane, Offset)> {
+fn offsets_after(
+    lanes: &[LaneState],
+    counts: &[usize],
+    resume: ResumeState,
+    cx: &Context<'_>,
+) -> Vec<(Lane, Offset)> {
     let max_age = cx.policy.flow.recommit / 2;
+    // Only the mark says that offsets are stale, and a tool that sets the source's offset erases it.
+    let takes_new = resume != ResumeState::Stale;
     let offset = |((lane, state), count): ((Lane, &LaneState), &usize)| {
         let is_old = lane != Lane::Held
             && state
                 .committed_at
-                .is_none_or(|at| cx.now.mono.since(at) >= max_age);
+                .map_or(takes_new, |at| cx.now.mono.since(at) >= max_age);
         let after = state.offset_after(*count);
         let is_needed = *count > 0 || after > state.committed || lane == Lane::Source || is_old;
         (state.presence == LaneTopicState::Present && is_needed).then_some((lane, after))

@@ -1,4 +1,5 @@
-//! Checkpoints the position of each lane in the state topic, in case the group's offsets expire.
+//! Checkpoints the position of each lane in the state topic, in case the group's offsets expire
+//! or a tool replaces them.
 //!
 //! [`PositionAccuracy::Exact`] is a promise: whatever moves the lane writes a new checkpoint in the
 //! same transaction. So an owner that finds an exact checkpoint and no offsets neither repeats nor
@@ -7,11 +8,15 @@
 //! 1. a lane has an exact checkpoint at 100, and its owner continues to 200 without another;
 //! 2. the owner is killed, and the group's offsets expire;
 //! 3. the next owner silently starts at 100 again.
+//!
+//! That would cost a write in every commit. So a checkpoint is exact only if its lane is idle, if its
+//! task leaves, or while the lane waits for slow calls. The finished offsets behind those would
+//! otherwise be only in the offset metadata, which a tool erases.
 
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::PositionAccuracy;
+use redrive_core::state::finished::FinishedOffsets;
 use redrive_core::state::{LanePosition, position_key};
-use redrive_core::time::Monotonic;
 use redrive_core::worker::event::{Part, Target};
 
 use crate::context::Context;
@@ -76,8 +81,9 @@ pub(super) fn plan(
     task: &Task,
     counts: &[usize],
     probe: Option<Target>,
-    now: Monotonic,
+    cx: &Context<'_>,
 ) -> Vec<Checkpoint> {
+    let now = cx.now.mono;
     let probes = probe == Some(Target::State);
     if lost_offsets::has_lost_offsets_after(task, counts) || (!probes && !task.can_write_state()) {
         return Vec::new();
@@ -88,6 +94,19 @@ pub(super) fn plan(
             .zip(counts.iter().copied())
             .filter(|((lane, _), _)| *lane != Lane::Held)
     };
+    let is_due = probes || task.commit.checkpoint_due;
+    let waits_for_slow_calls = |state: &LaneState, count: usize| {
+        // A long list would be written again in every transaction.
+        let is_short = |finished: FinishedOffsets| {
+            finished.encoded_len() <= cx.policy.out_of_order.metadata_bytes
+        };
+        count > 0 && state.finished_behind_slow_calls(count, now).is_some_and(is_short)
+    };
+    let takes_all = || {
+        task.commit.backoff(Part::Records).is_some()
+            || task.ready_count() == counts.iter().sum::<usize>()
+    };
+    let is_last = task.is_revoking() && task.dispatch.in_flight() == 0 && takes_all();
     let moves_exact_lane = lanes().any(|((_, state), count)| {
         count > 0
             && matches!(
@@ -95,17 +114,14 @@ pub(super) fn plan(
                 Checkpointed::Unknown | Checkpointed::Exact
             )
     });
-    let is_due = probes || task.commit.checkpoint_due;
-    if !is_due && !moves_exact_lane {
-        return Vec::new();
-    }
-    let takes_all = task.commit.backoff(Part::Records).is_some()
-        || task.ready_count() == counts.iter().sum::<usize>();
-    let is_last = task.is_revoking() && task.dispatch.in_flight() == 0 && takes_all;
     lanes()
         .filter(|((_, state), _)| state.presence == LaneTopicState::Present)
         .filter_map(|((lane, state), count)| {
-            let is_exact = is_due && (is_last || state.is_idle_after(count, now));
+            let is_slow = waits_for_slow_calls(state, count);
+            if !is_due && !moves_exact_lane && !is_slow {
+                return None;
+            }
+            let is_exact = is_slow || is_due && (is_last || state.is_idle_after(count, now));
             let accuracy = if is_exact {
                 PositionAccuracy::Exact
             } else {

@@ -222,7 +222,9 @@ impl Committer {
             .on_committed(&mut task.commit, &mut task.lanes);
         task.commit.mark_outdated = false;
         task.tiers.on_committed(&plan.tiers, &plan.offsets);
-        task.control.on_uncopied_loss_marked(plan.lost_uncopied);
+        if let Some(offsets) = plan.lost_uncopied {
+            task.control.on_uncopied_loss_marked(offsets);
+        }
         task.control.set_stored_loss(plan.stored_loss);
         task.deferral.reported_topics = plan.backlogged.clone();
         let listed = task.deferral.bytes();
@@ -327,7 +329,7 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     task.order.on_commit_aborted();
     if task.phase == TaskPhase::Starting
         || plan.accepts_repeats
-        || plan.lost_uncopied > 0
+        || plan.lost_uncopied.is_some()
         || task.commit.mark_outdated
     {
         queue.require(task.partition);

@@ -13,8 +13,8 @@ use crate::state::control::Control;
 use crate::task::Task;
 use crate::write::KeyValue;
 
-/// Adds up the loss in the commit mark or else in the state topic, the offsets deleted since, the
-/// held records that the state topic lacks, and the `deferred` records that are lost.
+/// Adds up the loss in the commit mark or else in the state topic, the offsets deleted or skipped
+/// since, the held records that the state topic lacks, and the `deferred` records that are lost.
 pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut Context<'_>) {
     let held = found
         .keys
@@ -47,7 +47,8 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
 }
 
 pub(crate) fn on_uncopied(task: &mut Task, records: u64, cx: &mut Context<'_>) {
-    task.control.lost_uncopied = task.control.lost_uncopied.saturating_add(records);
+    let earlier = task.control.lost_uncopied.unwrap_or(0);
+    task.control.lost_uncopied = Some(earlier.saturating_add(records));
     if task.is_running() {
         cx.commit_queue.require(task.partition);
     }

@@ -30,8 +30,9 @@ pub(crate) struct Control {
     pub(crate) lost: Option<Lost>,
     /// Its copy in the state topic.
     pub(crate) stored_loss: Option<Lost>,
-    /// The offsets that the copier has lost, and that no committed mark includes.
-    pub(crate) lost_uncopied: u64,
+    /// The offsets that the copier has lost, and that no committed mark includes. `Some(0)` means that
+    /// their number is unknown.
+    pub(crate) lost_uncopied: Option<u64>,
     cases: CaseState,
     /// From the state topic, which every later owner must then read.
     case_floor: Option<CaseFloor>,
@@ -59,12 +60,13 @@ impl Control {
         self.closing.is_some()
     }
 
-    pub(crate) const fn lost_uncopied(&self) -> u64 {
+    pub(crate) const fn lost_uncopied(&self) -> Option<u64> {
         self.lost_uncopied
     }
 
-    pub(crate) const fn on_uncopied_loss_marked(&mut self, offsets: u64) {
-        self.lost_uncopied = self.lost_uncopied.saturating_sub(offsets);
+    pub(crate) fn on_uncopied_loss_marked(&mut self, offsets: u64) {
+        let left = self.lost_uncopied.map(|lost| lost.saturating_sub(offsets));
+        self.lost_uncopied = left.filter(|left| *left > 0);
     }
 
     pub(crate) const fn case_floor(&self) -> Option<CaseFloor> {

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, mem, thread};
 
-use rdkafka::TopicPartitionList;
-use rdkafka::consumer::Consumer;
-use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
 use crate::client::context::GroupChange;
@@ -30,6 +30,7 @@ use crate::consumer::prefetch::PrefetchLimit;
 use crate::consumer::reader::{Begin, Corrupt, Fetch, LaneId, Reader, Wake};
 use crate::fail_point;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
+use redrive_core::worker::copier::StoredOffset;
 use redrive_telemetry::event::ClientSampled;
 use redrive_topology::model::{self, Kafka, Pipeline, Protocol};
 
@@ -575,6 +576,32 @@ impl SourceConsumer {
             generation: self.membership.verify(&client)?,
             lease: self.membership.lease().clone(),
         })
+    }
+
+    /// Commits an offset of a task that has not started, and so has no transaction. The caller repeats
+    /// it until the group has the offset, since there is no result.
+    ///
+    /// The broker checks the membership. librdkafka takes a rejection for a loss of all partitions,
+    /// which [`Self::serve`] reports (`rd_kafka_cgrp_op_handle_OffsetCommit`).
+    pub fn commit_outside_transaction(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: &StoredOffset,
+    ) {
+        if !self.owns(partition) || self.verify_membership().is_err() {
+            return;
+        }
+        let commit = || -> KafkaResult<()> {
+            let mut list = TopicPartitionList::new();
+            let mut element = list.add_partition(topic.as_str(), partition.0);
+            element.set_offset(ClientOffset::Offset(offset.next.0))?;
+            element.set_metadata(&offset.metadata);
+            self.reader.consumer().commit(&list, CommitMode::Async)
+        };
+        if let Err(error) = commit() {
+            tracing::debug!(%error, %topic, %partition, "cannot commit an offset yet");
+        }
     }
 
     /// Leaves the group and closes the consumer within about `timeout`. Everything must be

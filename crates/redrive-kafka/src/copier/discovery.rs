@@ -10,6 +10,7 @@ use super::{Failure, TIMEOUT, backlog, growth, start};
 use crate::admin::return_topic::ConsumerGroup;
 use crate::client::offsets::{self, Place};
 use crate::client::raw::{self, DescribedTopic};
+use crate::restore::restorer::BackgroundResult;
 use crate::transaction::producer::TransactionCallError;
 use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::worker::copier::{Beginning, Listed, PartitionFacts, Plan, Trouble};
@@ -54,7 +55,7 @@ impl Session<'_> {
         // The consumer has to know new partitions before it is asked about them.
         self.fetches.consumer().fetch_metadata(None, TIMEOUT)?;
         let plans = self.plan(&due, &survey)?;
-        let forbidden = self.forbidden(&plans)?;
+        let forbidden = self.forbidden(&Vec::from_iter(plans.iter().map(|plan| &plan.topic)))?;
         let mut adopted = Vec::new();
         for plan in plans {
             if forbidden.contains(&plan.topic) {
@@ -72,6 +73,9 @@ impl Session<'_> {
             let id = self.copier.id_of(&plan.topic);
             self.context.adopted.insert(plan.topic.clone(), id);
             backlog::report_lost(self.context, &plan.topic, &plan.lost);
+            if !plan.reset.is_empty() {
+                (self.context.answer)(BackgroundResult::LostUncopied { records: 0 });
+            }
             self.context.log.adopted(plan);
             self.context
                 .update_waits(|waits| drop(waits.remove(&plan.topic)));
@@ -160,7 +164,11 @@ impl Session<'_> {
             let refused = live
                 .remove(name)
                 .or_else(|| starts.refused.get(name).cloned());
-            let plan = refused.map_or_else(|| self.copier.plan(name, &Vec::from_iter(facts)), Err);
+            let facts = Vec::from_iter(facts);
+            let plan = refused.map_or_else(|| self.copier.plan(name, &facts), Err);
+            if matches!(plan, Err(Trouble::PastEnd(_))) && self.forbidden(&[name])?.is_empty() {
+                self.copier.note_past_end(name, &facts);
+            }
             let settings = &self.context.settings;
             let limit = self.context.limits.get(name);
             let plan = plan.and_then(|plan| {
@@ -208,20 +216,20 @@ impl Session<'_> {
 
     /// The topics whose offsets would fail a transaction. The error does not name them, so they are
     /// found by bisection.
-    fn forbidden(&self, plans: &[Plan]) -> Result<BTreeSet<TopicName>, Failure> {
+    fn forbidden(&self, topics: &[&TopicName]) -> Result<BTreeSet<TopicName>, Failure> {
         let mut forbidden = BTreeSet::new();
-        let mut open = Vec::from_iter(plans.chunks(offsets::CHUNK));
-        while let Some(plans) = open.pop() {
+        let mut open = Vec::from_iter(topics.chunks(offsets::CHUNK));
+        while let Some(topics) = open.pop() {
             let first = rdkafka::Offset::Offset(0);
             let list =
-                offsets::list_at(plans.iter().map(|plan| (&plan.topic, Partition(0), first)))?;
+                offsets::list_at(topics.iter().map(|topic| (*topic, Partition(0), first)))?;
             match self.producer.validate_offsets(&list, &self.group, TIMEOUT) {
                 Err(TransactionCallError::Abort {
                     code: RDKafkaErrorCode::TopicAuthorizationFailed,
                     ..
-                }) => match plans {
-                    [plan] => forbidden.extend([plan.topic.clone()]),
-                    _ => open.extend(plans.chunks(plans.len().div_ceil(2))),
+                }) => match topics {
+                    [topic] => forbidden.extend([(*topic).clone()]),
+                    _ => open.extend(topics.chunks(topics.len().div_ceil(2))),
                 },
                 result => result?,
             }

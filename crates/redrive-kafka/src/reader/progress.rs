@@ -156,7 +156,7 @@ fn read(
     }
     for (partition, (finished, deferrals)) in entries(&incomplete)? {
         if let Some(progress) = all.get_mut(&partition) {
-            // After another client's commit, a worker handles the finished records again.
+            // After another client's commit, only a worker decides whether they are handled again.
             if !foreign.contains(&partition) {
                 let stored = finished.at_checkpoint(lane, progress.next);
                 progress.add(&stored.map_err(|bad| unreadable(partition, bad))?);

@@ -14,9 +14,9 @@ use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::deferred::BackloggedTopics;
 use redrive_core::state::last_commit::{CommitHistory, LaneCommits};
 use redrive_core::state::provenance::IdMatches;
+use redrive_core::state::resume::{GroupOffset, OffsetWriter};
 use redrive_core::state::tier_counts::TierCounts;
 use redrive_core::state::write_log::WriteLog;
-use redrive_core::state::{LanePosition, PositionAccuracy};
 use redrive_topology::model::Pipeline;
 
 /// The committed offsets of all lanes of a task.
@@ -27,34 +27,15 @@ pub(super) struct Committed {
     pub(super) backlogged: BackloggedTopics,
     pub(super) tier_counts: TierCounts,
     pub(super) hashes: BTreeMap<Lane, Hashes>,
-    pub(super) stood: BTreeMap<Lane, LastPosition>,
+    pub(super) stood: BTreeMap<Lane, CommittedLane>,
 }
 
-/// The last known position of a lane.
-#[derive(Clone)]
-pub(super) struct LastPosition {
+/// The group's offset of a lane.
+pub(super) struct CommittedLane {
     pub(super) offset: Offset,
-    pub(super) known: PositionOrigin,
+    pub(super) metadata: String,
     /// The id of the topic that the offset refers to.
     pub(super) id: Option<TopicId>,
-}
-
-#[derive(Clone)]
-pub(super) enum PositionOrigin {
-    /// The group's committed offset, with its metadata.
-    Committed(String),
-    /// The state topic.
-    Noted(PositionAccuracy),
-}
-
-impl From<&LanePosition> for LastPosition {
-    fn from(note: &LanePosition) -> Self {
-        Self {
-            offset: note.offset,
-            known: PositionOrigin::Noted(note.standing),
-            id: note.id,
-        }
-    }
 }
 
 impl Committed {
@@ -83,23 +64,35 @@ impl Committed {
 
     /// The metadata of the source offset, or an empty text.
     pub(super) fn source_metadata(&self) -> &str {
-        match self
-            .stood
-            .get(&Lane::Source)
-            .map(|position| &position.known)
-        {
-            Some(PositionOrigin::Committed(metadata)) => metadata,
-            Some(PositionOrigin::Noted(_)) | None => "",
-        }
+        let source = self.stood.get(&Lane::Source);
+        source.map_or("", |source| &source.metadata)
+    }
+
+    pub(super) fn group_offset(&self, lane: Lane) -> Option<GroupOffset<'_>> {
+        let CommittedLane {
+            offset, metadata, ..
+        } = self.stood.get(&lane)?;
+        let is_own = match lane {
+            Lane::Source => self.mark.is_some(),
+            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => metadata.starts_with("1 "),
+        };
+        let writer = if is_own {
+            OffsetWriter::own(lane, self.mark)
+        } else {
+            OffsetWriter::Tool
+        };
+        Some(GroupOffset {
+            offset: *offset,
+            metadata,
+            writer,
+        })
     }
 
     pub(super) fn history(&self, log: WriteLog) -> CommitHistory {
         let lanes = LaneCommits::new();
         let mut history = CommitHistory { log, lanes };
         for (lane, position) in &self.stood {
-            if let PositionOrigin::Committed(metadata) = &position.known {
-                history.set_committed(*lane, position.offset, metadata);
-            }
+            history.set_committed(*lane, position.offset, &position.metadata);
         }
         history
     }
@@ -146,8 +139,12 @@ impl Committed {
                 metadata.parse().ok().map(|LaneMark(id)| id)
             }
         };
-        let known = PositionOrigin::Committed(metadata.to_owned());
-        self.stood.insert(lane, LastPosition { offset, known, id });
+        let committed = CommittedLane {
+            offset,
+            metadata: metadata.to_owned(),
+            id,
+        };
+        self.stood.insert(lane, committed);
     }
 }
 

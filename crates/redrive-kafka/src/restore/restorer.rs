@@ -36,6 +36,7 @@ use redrive_core::record::position::{Epoch, InitialPartitionCount, Offset, Parti
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::worker::copier::StartProgress;
 use redrive_core::worker::read::{EndLookup, FoundEnd, TaskRestore};
+use redrive_telemetry::event::task::LossCause;
 use redrive_topology::model::{Kafka, Pipeline};
 
 mod found;
@@ -46,7 +47,7 @@ mod states;
 mod stored_task;
 mod topic;
 
-pub use found::{BackgroundResult, Loss};
+pub use found::{BackgroundResult, Loss, PastEnd};
 pub use states::RestoreProgress;
 use states::{PROGRESS_INTERVAL, StateReader};
 use topic::TopicWatcher;
@@ -429,12 +430,13 @@ impl RestoreLoop {
             why,
             Some(
                 BackgroundResult::Unusable { .. }
-                    | BackgroundResult::BehindEnd { .. }
+                    | BackgroundResult::PastEnd(_)
                     | BackgroundResult::Torn(_)
             )
         )
         .then(MonotonicTimer::start);
-        if let Some(why) = why.filter(|why| asked.reported != Some(report_key(why))) {
+        let is_due = |why: &BackgroundResult| asked.reported != Some(report_key(why)) || has_note(why);
+        if let Some(why) = why.filter(is_due) {
             asked.reported = Some(report_key(&why));
             answer(why);
         }
@@ -455,16 +457,23 @@ impl RestoreLoop {
                 next,
                 epoch,
             } => Ok(match self.log(topic, id.partition) {
-                Ok(log) if *next > log.end => AttemptOutcome::Stuck(BackgroundResult::BehindEnd {
-                    id: *id,
-                    next: *next,
-                    end: log.end,
-                }),
+                Ok(log) if *next > log.end => {
+                    // The task restarts, and its restore makes the note.
+                    let lane = PastEnd {
+                        id: *id,
+                        next: *next,
+                        end: log.end,
+                        correction: log.end,
+                        note: None,
+                    };
+                    AttemptOutcome::Stuck(BackgroundResult::PastEnd(vec![lane]))
+                }
                 Ok(log) => {
                     let loss = Loss {
                         id: *id,
                         from: *next,
                         to: log.start.max(*next),
+                        cause: LossCause::Deleted,
                     };
                     AttemptOutcome::Answered(BackgroundResult::Position {
                         epoch: *epoch,
@@ -597,6 +606,11 @@ fn report_key(why: &BackgroundResult) -> (Discriminant<BackgroundResult>, Option
         None
     };
     (discriminant(why), detail)
+}
+
+/// Whether a report has an offset that the worker must commit.
+fn has_note(why: &BackgroundResult) -> bool {
+    matches!(why, BackgroundResult::PastEnd(lanes) if lanes.iter().any(|lane| lane.note.is_some()))
 }
 
 fn not_yet(error: &KafkaError) -> AttemptOutcome {

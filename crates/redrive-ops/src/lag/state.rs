@@ -173,8 +173,8 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
     if !lag.losses.is_empty() {
         let tasks: Vec<i32> = lag.losses.iter().map(|loss| loss.partition).collect();
         let what = match lag.lost() {
-            0 => "a topic was recreated, and its unread records are lost".to_owned(),
-            offsets => format!("{offsets} offsets were deleted before they were read"),
+            0 => "a topic was recreated or a tool has set the copier's offsets, so unread records may be lost".to_owned(),
+            offsets => format!("{offsets} offsets were deleted or skipped before they were read"),
         };
         return Some(PipelineState::Lost.found(
             format!(

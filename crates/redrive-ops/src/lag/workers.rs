@@ -389,7 +389,7 @@ fn describe(by: BlockedBy) -> String {
         }
         BlockedBy::Source => "the source cannot be read",
         BlockedBy::PositionsStale => {
-            "the group's offsets expired or were deleted, and an operator must accept repeated calls"
+            "the group's offsets expired, or were deleted or reset after a crash, and an operator must accept repeated calls"
         }
         BlockedBy::Partitions => "the source has more partitions than redrive's own topics",
         BlockedBy::Broker => "a worker reaches no broker",

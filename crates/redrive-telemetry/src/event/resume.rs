@@ -1,5 +1,7 @@
 //! Events for a task that resumes after its topology or its group's offsets have changed.
 
+use std::ops::Range;
+
 use tracing::warn;
 
 use redrive_core::record::position::{Offset, Partition, TopicName};
@@ -13,6 +15,8 @@ pub enum ResumeWarning {
     SourceChanged(TopicName, Offset),
     /// This tier has records, but the task has no position in it.
     TierReread(TopicName),
+    /// A tool has set the group's offset in this topic back by at least these offsets.
+    Rewound(TopicName, Range<Offset>),
     /// A tool has set the group's offset in this topic of redrive back.
     RewindIgnored(TopicName),
     /// This many deferred records can no longer be found.
@@ -28,7 +32,7 @@ impl ResumeWarning {
                 %offset,
                 hint = "to start over, stop all workers and reset the group's offsets for the source \
                         topic instead of deleting them; with a guard, also recreate the state topic; \
-                        see docs/operations/topology-changes.md",
+                        see docs/operations/offsets.md#start-over",
                 "the group has no committed offset; resuming from the position in the state topic, \
                  not from `start`"
             ),
@@ -46,6 +50,14 @@ impl ResumeWarning {
                 hint = "restore the records if possible, then run `redrive lag ack`",
                 "deferred records are lost: the source was recreated, or the state topic \
                  no longer lists them"
+            ),
+            Self::Rewound(topic, offsets) => warn!(
+                pipeline,
+                %partition,
+                %topic,
+                from = %offsets.start,
+                checkpoint = %offsets.end,
+                "the group's offset was set back; all records from there on are handled again"
             ),
             Self::RewindIgnored(topic) => warn!(
                 pipeline,

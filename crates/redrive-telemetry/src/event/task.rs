@@ -145,7 +145,7 @@ pub fn fetched(t: &Telemetry, lane: Lane, bytes: usize) {
     }
 }
 
-/// Retention deleted records before they were consumed. The task skips them.
+/// A task continues past records that it has not consumed.
 /// `count` is the number of `offsets` that were not finished out of order.
 pub fn records_lost(
     t: &Telemetry,
@@ -153,8 +153,16 @@ pub fn records_lost(
     lane: Lane,
     offsets: Range<Offset>,
     count: u64,
+    cause: LossCause,
 ) {
     t.count_lost(lane, partition, count);
+    let what = match cause {
+        LossCause::Deleted => "records were deleted before they were read",
+        LossCause::Skipped => "a tool has moved the group's offset past unread records",
+        LossCause::MaybeSkipped => {
+            "a tool has set the group's offset after a crash, and may have moved it past unread records"
+        }
+    };
     error!(
         pipeline = t.pipeline,
         worker = t.worker,
@@ -163,13 +171,29 @@ pub fn records_lost(
         from = %offsets.start,
         to = %offsets.end,
         count,
-        "records were deleted before they were read: offsets `from` (inclusive) to `to` \
-         (exclusive)"
+        "{what}: offsets `from` (inclusive) to `to` (exclusive)"
     );
 }
 
-/// A lane's position is past the log end offset, because the topic was recreated or truncated.
-pub fn past_log_end(t: &Telemetry, partition: Partition, lane: Lane, next: Offset, end: Offset) {
+/// Why a lane passes offsets that it has not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LossCause {
+    Deleted,
+    /// A tool has moved the group's offset past them.
+    Skipped,
+    /// They lie between a checkpoint that is only a lower bound, and an offset from a tool.
+    MaybeSkipped,
+}
+
+/// A lane's position is past the log end offset, or has been.
+pub fn past_log_end(
+    t: &Telemetry,
+    partition: Partition,
+    lane: Lane,
+    next: Offset,
+    end: Offset,
+    correction: Offset,
+) {
     error!(
         pipeline = t.pipeline,
         worker = t.worker,
@@ -177,8 +201,7 @@ pub fn past_log_end(t: &Telemetry, partition: Partition, lane: Lane, next: Offse
         %partition,
         %next,
         %end,
-        "lane offset is past the log end: the topic was recreated or truncated; the task \
-         waits until the group's offset is in range; if that does not happen, stop all \
-         workers and reset the offset"
+        "lane offset is past the log end: a tool has set it too high, or the topic was truncated; \
+         the task is blocked until you stop all workers and reset the offset to {correction}"
     );
 }

@@ -69,10 +69,13 @@ impl FinishedEntries {
             .collect()
     }
 
+    /// Without an entry, a lane has no finished offsets.
+    pub fn has_entry(&self, lane: &str) -> bool {
+        self.0.contains_key(lane)
+    }
+
     /// The finished offsets of a lane for which the group has committed `offset` with `metadata`.
-    ///
-    /// A tool that resets the offset also clears its metadata. The entry does not apply then,
-    /// because the records are meant to be handled again.
+    /// Another client's metadata has none.
     pub fn at_commit(
         &self,
         lane: &str,

@@ -7,6 +7,7 @@ use super::{Beginning, CopyMark};
 use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use crate::state::commit_mark::{CommitMark, ResumeState};
 use crate::state::finished::FinishedField;
+use crate::state::past_end;
 
 /// A committed offset of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +28,30 @@ pub struct PartitionFacts {
     pub start: Option<Offset>,
 }
 
+impl PartitionFacts {
+    /// The stored offset with a [note](past_end), if it is past the log end and has none yet.
+    pub(super) fn past_end_note(&self) -> Option<StoredOffset> {
+        let StoredOffset { next, metadata } = self.stored.as_ref()?;
+        let end = self.log.as_ref()?.end;
+        (*next > end && !self.was_past_end()).then(|| StoredOffset {
+            next: *next,
+            metadata: past_end::with_note(metadata, end),
+        })
+    }
+
+    /// The stored offset, if a tool has set it and records precede it.
+    pub(super) fn reset_to(&self) -> Option<Offset> {
+        let StoredOffset { next, metadata } = self.stored.as_ref()?;
+        let start = self.log.as_ref().map_or(Offset(0), |log| log.start);
+        (CopyMark::read(metadata).is_none() && *next > start).then_some(*next)
+    }
+
+    fn was_past_end(&self) -> bool {
+        let stored = self.stored.as_ref();
+        stored.is_some_and(|stored| past_end::noted_end(&stored.metadata).is_some())
+    }
+}
+
 /// Why a source topic is not copied, or not all of it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
@@ -43,7 +68,7 @@ pub enum Trouble {
     )]
     OffsetsGone,
     #[error(
-        "the next offset `{0}` is past the end of its log\nhint: stop the pipeline and set the \
+        "the next offset `{0}` is past the end of its log, or has been\nhint: stop the pipeline and set the \
          offset of the copier's group with `kafka-consumer-groups --reset-offsets`"
     )]
     PastEnd(Origin),
@@ -215,6 +240,9 @@ pub struct Plan {
     pub first_count: NonZeroU32,
     /// The offsets that were deleted before they were copied.
     pub lost: Vec<(Partition, Range<Offset>)>,
+    /// The offsets that a tool has set after the topic may have been copied. Nothing shows whether they
+    /// skip records.
+    pub reset: Vec<(Partition, Offset)>,
     /// The new partition count, if the topic has grown.
     pub grown_to: Option<usize>,
     pub(super) grown_from: Option<usize>,
@@ -265,6 +293,7 @@ impl Plan {
         let mut lost = Vec::new();
         let partitions = (0..).map(Partition).zip(facts.iter().zip(stored));
         for (index, (partition, (facts, stored))) in partitions.take(count).enumerate() {
+            let was_past_end = stored.is_some() && facts.was_past_end();
             let mut cursor = match (stored, &facts.log) {
                 (Some(cursor), _) => cursor,
                 (None, None) => return Err(Trouble::Offline),
@@ -279,14 +308,14 @@ impl Plan {
                     Cursor::at(start.unwrap_or(log.start), None, true)
                 }
             };
+            if was_past_end || facts.log.as_ref().is_some_and(|log| cursor.next > log.end) {
+                return Err(Trouble::PastEnd(Origin {
+                    topic: topic.clone(),
+                    partition,
+                    offset: cursor.next,
+                }));
+            }
             if let Some(log) = &facts.log {
-                if cursor.next > log.end {
-                    return Err(Trouble::PastEnd(Origin {
-                        topic: topic.clone(),
-                        partition,
-                        offset: cursor.next,
-                    }));
-                }
                 if cursor.next < log.start {
                     lost.push((partition, cursor.next..log.start));
                     cursor = Cursor::at(log.start, cursor.until, true);
@@ -311,6 +340,7 @@ impl Plan {
             topic: topic.clone(),
             first_count: first_count.ok_or(Trouble::Missing)?,
             lost,
+            reset: Vec::new(),
             grown_to,
             grown_from: if grown_to.is_some() { known } else { None },
             is_partial: false,

@@ -21,6 +21,7 @@ struct World {
     copier: Option<Copier>,
     fetches: BTreeMap<Place, Offset>,
     troubles: Vec<Trouble>,
+    resets: Vec<(Partition, Offset)>,
     now: Monotonic,
 }
 
@@ -46,6 +47,16 @@ impl World {
 
     fn set(&mut self, topic: &str, ends: &[i64]) {
         self.logs.entry(name(topic)).or_default().1 = ends.to_vec();
+    }
+
+    /// A tool sets the offset of a topic's first partition while no copier runs.
+    fn reset(&mut self, topic: &str, offset: i64) {
+        let stored = StoredOffset {
+            next: Offset(offset),
+            metadata: String::new(),
+        };
+        self.offsets.insert((name(topic), Partition(0)), stored);
+        self.copier = None;
     }
 
     fn progress(&self) -> [InputProgress; 1] {
@@ -92,9 +103,18 @@ impl World {
                     log: (!self.offline.contains(&topic)).then_some(Offset(0)..Offset(*end)),
                     start: Some(Offset(*end)),
                 });
-            match copier.plan(&topic, &Vec::from_iter(facts)) {
-                Ok(plan) => copier.adopt(plan, self.now),
-                Err(trouble) => self.troubles.push(trouble),
+            let facts = Vec::from_iter(facts);
+            match copier.plan(&topic, &facts) {
+                Ok(plan) => {
+                    self.resets.extend(&plan.reset);
+                    copier.adopt(plan, self.now);
+                }
+                Err(trouble) => {
+                    if matches!(trouble, Trouble::PastEnd(_)) {
+                        copier.note_past_end(&topic, &facts);
+                    }
+                    self.troubles.push(trouble);
+                }
             }
         }
     }
@@ -216,6 +236,33 @@ fn nothing_is_fetched_before_the_first_offsets_are_committed() {
     }
     world.step(1, true);
     assert_eq!(world.fetches.len(), 1);
+}
+
+#[test]
+fn an_offset_from_a_tool_is_reported_unless_it_can_skip_nothing() {
+    let mut world = World::of(&["a"]);
+    world.set("a", &[2]);
+    for offset in [1, 0, 2] {
+        world.reset("a", offset);
+        world.run();
+    }
+    assert_eq!(world.resets, [(Partition(0), Offset(2))]);
+    assert_eq!(world.copied("a"), [(0, 1), (0, 0), (0, 1)]);
+}
+
+#[test]
+fn an_offset_past_the_end_stays_refused_until_it_is_corrected() {
+    let mut world = World::of(&["a"]);
+    world.set("a", &[1]);
+    world.reset("a", 2);
+    world.run();
+    world.set("a", &[3]);
+    world.copier = None;
+    world.run();
+    assert!(world.copied("a").is_empty());
+    world.reset("a", 1);
+    world.run();
+    assert_eq!(world.copied("a"), [(0, 1), (0, 2)]);
 }
 
 #[test]

@@ -119,6 +119,18 @@ fn an_acknowledgement_that_cannot_be_audited_changes_nothing() {
 }
 
 #[test]
+fn a_loss_of_the_copier_is_marked_although_its_size_is_unknown() {
+    let mut worker = Worker::running(policy(&[5]));
+    worker.handle(Input::LostUncopied {
+        partition: P,
+        records: 0,
+    });
+    assert_eq!(commits(&mut worker), Some(0));
+    worker.wait(200);
+    assert!(worker.transactions.is_empty());
+}
+
+#[test]
 fn a_loss_of_the_copier_is_marked_once_and_stays_until_it_is_acknowledged() {
     let mut worker = Worker::running(policy(&[5]));
     // The second arrives during the transaction of the first.

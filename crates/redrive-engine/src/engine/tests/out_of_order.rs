@@ -101,11 +101,44 @@ fn results_are_committed_past_a_slow_call_and_the_offset_follows_when_it_ends() 
     let (offset, field, has_entry) = worker.commit_next();
     assert_eq!(
         (offset, field.listed, has_entry),
-        (2, offsets(&[(3, 4)]), false)
+        (2, offsets(&[(3, 4)]), true)
     );
 
     worker.complete(2);
-    assert_eq!(worker.commit_next(), (4, FinishedField::default(), false));
+    assert_eq!(worker.commit_next(), (4, FinishedField::default(), true));
+}
+
+/// Completes a call and commits it. Returns the checkpoint of that commit, if it has one.
+fn checkpoint_with(worker: &mut Worker, offset: i64) -> Option<(i64, PositionAccuracy)> {
+    worker.complete(offset);
+    worker.commit_next();
+    let (_, offset, accuracy) = worker.checkpoints.pop()?;
+    Some((offset.0, accuracy))
+}
+
+#[test]
+fn a_lane_that_has_only_a_slow_call_left_has_an_exact_checkpoint() {
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[]));
+    worker.fetch(Lane::Source, records("abcd"));
+    let checkpoints = [0, 2, 3, 1].map(|offset| checkpoint_with(&mut worker, offset));
+    let expected = [
+        Some((1, PositionAccuracy::AtLeast)),
+        None,
+        Some((1, PositionAccuracy::Exact)),
+        Some((4, PositionAccuracy::AtLeast)),
+    ];
+    assert_eq!(checkpoints, expected);
+}
+
+#[test]
+fn a_busy_lane_has_exact_checkpoints_once_its_offset_has_stood_still_for_a_second() {
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[]));
+    worker.fetch(Lane::Source, records("abcdef"));
+    checkpoint_with(&mut worker, 0);
+    assert_eq!(checkpoint_with(&mut worker, 2), None);
+    worker.wait(1_000);
+    let checkpoints = [3, 4].map(|offset| checkpoint_with(&mut worker, offset));
+    assert_eq!(checkpoints, [Some((1, PositionAccuracy::Exact)); 2]);
 }
 
 #[test]

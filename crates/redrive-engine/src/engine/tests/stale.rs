@@ -89,12 +89,11 @@ fn a_request_applied_by_a_stale_task_is_committed_with_a_stale_mark() {
     worker.fetch(Lane::Control, vec![record(7, "")]);
     let transaction = worker.end(TransactionResult::Committed);
     assert_eq!(transaction.tasks[0].mark.resume, ResumeState::Stale);
-    assert!(
-        transaction.tasks[0]
-            .offsets
-            .contains(&(Lane::Control, Offset(8)))
+    assert_eq!(
+        transaction.tasks[0].offsets,
+        [(Lane::Source, Offset(100)), (Lane::Control, Offset(8))],
+        "the tier's offset would look certain once a tool has erased the mark"
     );
-    assert_eq!(source_offset(&transaction), Offset(100));
     assert!(worker.checkpoints.is_empty());
 }
 

@@ -10,10 +10,12 @@ use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::last_commit::CommitHistory;
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::copier::StoredOffset;
 use redrive_core::worker::read::{
     ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, RetryScan,
     TaskRestore,
 };
+use redrive_telemetry::event::task::LossCause;
 
 /// A result or report from a background thread.
 #[derive(Debug)]
@@ -28,7 +30,7 @@ pub enum BackgroundResult {
     /// Answer to [`super::Restorer::restore`].
     Task {
         task: RestoredTask,
-        /// Offsets that retention deleted before they were read, and how many were unfinished.
+        /// Offsets that were deleted or skipped before they were read, and how many were unfinished.
         losses: Vec<(Loss, u64)>,
         /// Lanes whose topics were recreated, with the last position in the old topic.
         recreated: Vec<(LaneId, Offset)>,
@@ -73,15 +75,10 @@ pub enum BackgroundResult {
         /// The cause and the remedy.
         detail: String,
     },
-    /// A lane's position is past the end of its log, so the topic was recreated or truncated.
-    /// Resuming at the start would duplicate records and resuming at the end would lose some, so an
-    /// operator must decide. Reported once; the request stays pending.
-    BehindEnd {
-        id: LaneId,
-        /// The lane's position.
-        next: Offset,
-        end: Offset,
-    },
+    /// The positions of these lanes of one task are past the ends of their logs, or have been. Resuming
+    /// at the start would duplicate records and resuming at the end would lose some, so an operator must
+    /// decide. Reported once, and again while a note is not committed; the request stays pending.
+    PastEnd(Vec<PastEnd>),
     /// The source's partition count. Sent every few seconds, even to a worker without tasks.
     Source {
         partitions: usize,
@@ -111,7 +108,8 @@ pub enum BackgroundResult {
     StartOffsets,
     /// They are those of another list of `sources`. The request stays open.
     OtherList,
-    /// The copier has skipped this many offsets, which were deleted before it read them.
+    /// The copier has skipped this many offsets, which were deleted before it read them. 0 means that a
+    /// tool may have skipped some.
     LostUncopied { records: u64 },
     /// Why the copier waits for an operator with a topic, or that it waits with none any more.
     CopierWaits(Option<String>),
@@ -119,7 +117,7 @@ pub enum BackgroundResult {
     Failed(ClientError),
 }
 
-/// Offsets that were deleted before they were read.
+/// Offsets that a lane passes unread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
     pub id: LaneId,
@@ -127,4 +125,19 @@ pub struct Loss {
     pub from: Offset,
     /// The offset at which the lane resumes.
     pub to: Offset,
+    pub cause: LossCause,
+}
+
+/// A lane whose topic was truncated, or whose offset a tool has set too high.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PastEnd {
+    pub id: LaneId,
+    /// The lane's position.
+    pub next: Offset,
+    /// The log end when that was found.
+    pub end: Offset,
+    /// An offset that skips no record.
+    pub correction: Offset,
+    /// The group's offset with a [note](redrive_core::state::past_end), unless the group has that.
+    pub note: Option<StoredOffset>,
 }

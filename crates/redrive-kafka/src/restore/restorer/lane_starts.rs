@@ -1,24 +1,29 @@
-//! Determines where a task's lanes resume: from the group's offsets, else the state topic, else
+//! Determines where a task's lanes resume: from the group's offsets and the state topic, or else from
 //! `start`.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
+use crate::client::config::Isolation;
+use crate::client::error::OpsError;
 use crate::client::offsets::{self, Place};
 use crate::client::raw::DescribedTopic;
 use crate::consumer::reader::LaneId;
-use crate::restore::committed::{LastPosition, PositionOrigin};
+use crate::reader::range_reader::RangeReader;
 use crate::restore::comparison::Comparison;
 use crate::restore::entries::NotRead;
 use crate::restore::restorer::stored_task::StoredTask;
-use crate::restore::restorer::{BackgroundResult, Loss, RestoreLoop};
+use crate::restore::restorer::{Loss, PastEnd, RestoreLoop};
 use crate::restore::start::LogRange;
-use redrive_core::record::position::{Lane, Offset, Partition, TopicId, TopicName};
+use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TopicId, TopicName};
 use redrive_core::state::finished::FinishedOffsets;
+use redrive_core::state::resume::{Resume, StoredLane};
 use redrive_core::state::tier_counts::{TierCount, TierPosition};
-use redrive_core::state::{PositionAccuracy, is_rewound};
+use redrive_core::state::{LanePosition, PositionAccuracy, past_end};
+use redrive_core::worker::copier::StoredOffset;
 use redrive_core::worker::event::{LaneStart, Restored};
 use redrive_telemetry::event::resume::ResumeWarning;
+use redrive_telemetry::event::task::LossCause;
 
 /// Finds the starts of one task's lanes, and collects what must be reported about them.
 pub(super) struct LaneStarts<'a> {
@@ -26,7 +31,7 @@ pub(super) struct LaneStarts<'a> {
     comparison: &'a Comparison<'a>,
     stored: &'a StoredTask<'a>,
     pub(super) warnings: Vec<ResumeWarning>,
-    /// Offsets that retention deleted before they were read, and how many were unfinished.
+    /// Offsets that were deleted or skipped before they were read, and how many were unfinished.
     pub(super) losses: Vec<(Loss, u64)>,
     /// Lanes whose topics were recreated, with the last position in the old topic.
     pub(super) recreated: Vec<(LaneId, Offset)>,
@@ -48,11 +53,9 @@ impl<'a> LaneStarts<'a> {
         }
     }
 
-    /// Adds the lanes to `task`. Returns the reason if a lane cannot start.
-    pub(super) fn resolve(
-        &mut self,
-        task: &mut Restored,
-    ) -> Result<Option<BackgroundResult>, NotRead> {
+    /// Adds the lanes to `task`. Returns those that keep it from starting.
+    pub(super) fn resolve(&mut self, task: &mut Restored) -> Result<Vec<PastEnd>, NotRead> {
+        let mut past_end = Vec::new();
         let stored = self.stored;
         let partition = stored.partition;
         let logs = self.restorer.lane_logs(partition, &stored.topics)?;
@@ -64,24 +67,25 @@ impl<'a> LaneStarts<'a> {
             };
             task.ends.push(log.end);
             let id = LaneId { partition, lane };
-            let Some(last) = self.last_position(lane, topic.id(), log) else {
+            if let Some(left) = self.position_in_earlier_topic(lane, topic.id()) {
+                self.recreated.push((id, left));
+                task.lanes.push(LaneStart::Fresh(log.start));
+                continue;
+            }
+            let checkpoint = self.checkpoint(lane);
+            let checkpoint = checkpoint.filter(|noted| is_same_topic(noted.id, topic.id()));
+            let Some(resume) = self.resume(id, checkpoint, log)? else {
                 let start = self.first_start(id, log, task)?;
                 task.lanes.push(LaneStart::Fresh(start));
                 continue;
             };
-            if topic.id().is_some() && last.id.is_some() && topic.id() != last.id {
-                self.recreated.push((id, last.offset));
-                task.lanes.push(LaneStart::Fresh(log.start));
-                continue;
+            match self.past_end(id, &resume, checkpoint, log)? {
+                Some(found) => past_end.push(found),
+                None => self.add(id, resume, checkpoint, log, task)?,
             }
-            let finished = self.finished(id, &last)?;
-            // After a truncation, new records at finished offsets would be skipped.
-            let next = finished.end().unwrap_or(last.offset);
-            if next > log.end {
-                let end = log.end;
-                return Ok(Some(BackgroundResult::BehindEnd { id, next, end }));
-            }
-            self.resume(id, &last, finished, log, task);
+        }
+        if !past_end.is_empty() {
+            return Ok(past_end);
         }
         self.restorer.start_tier_counts(partition, task)?;
         self.restorer.include_hidden_retries(partition, task)?;
@@ -89,34 +93,97 @@ impl<'a> LaneStarts<'a> {
             let counts = self.losses.iter().map(|(_, count)| *count);
             task.deleted = Some(counts.fold(0, u64::saturating_add));
         }
-        Ok(None)
+        Ok(past_end)
     }
 
-    /// The committed offset of a lane, or else its position in the state topic.
-    fn last_position(
-        &mut self,
-        lane: Lane,
-        id: Option<TopicId>,
-        log: LogRange,
-    ) -> Option<LastPosition> {
+    /// The checkpoint of a lane, unless the topology has named another topic since.
+    fn checkpoint(&self, lane: Lane) -> Option<&'a LanePosition> {
         let pipeline = &self.restorer.pipeline;
-        let topic = pipeline.topic_of(lane);
         let checkpoint = self.stored.positions.get(&pipeline.policy.name_of(lane));
-        let checkpoint = checkpoint.filter(|checkpoint| checkpoint.topic == *topic);
-        let Some(committed) = self.stored.committed.stood.get(&lane) else {
-            return checkpoint.map(LastPosition::from);
+        checkpoint.filter(|checkpoint| checkpoint.topic == *pipeline.topic_of(lane))
+    }
+
+    /// The last position of a lane whose topic has been recreated since, and now has this id.
+    fn position_in_earlier_topic(&self, lane: Lane, id: Option<TopicId>) -> Option<Offset> {
+        let committed = self.stored.committed.stood.get(&lane);
+        let (offset, stored_id) = committed
+            .map(|committed| (committed.offset, committed.id))
+            .or_else(|| self.checkpoint(lane).map(|noted| (noted.offset, noted.id)))?;
+        (!is_same_topic(stored_id, id)).then_some(offset)
+    }
+
+    /// Returns `None` if the lane has no position.
+    fn resume(
+        &self,
+        LaneId { partition, lane }: LaneId,
+        checkpoint: Option<&LanePosition>,
+        log: LogRange,
+    ) -> Result<Option<Resume>, NotRead> {
+        let pipeline = &self.restorer.pipeline;
+        let committed = self.stored.committed.group_offset(lane);
+        let name = pipeline.policy.name_of(lane);
+        let stored = StoredLane {
+            lane,
+            name: &name,
+            committed,
+            checkpoint,
+            entries: &self.stored.finished,
+            log: log.start..log.end,
         };
-        let is_set_by_tool = lane != Lane::Source && self.stored.committed.is_foreign(lane);
-        if let Some(checkpoint) = checkpoint
-            && is_set_by_tool
-            && checkpoint.id == id
-            && is_rewound(checkpoint, committed.offset, log.end)
-        {
-            self.warnings
-                .push(ResumeWarning::RewindIgnored(topic.clone()));
-            return Some(checkpoint.into());
-        }
-        Some(committed.clone())
+        stored.resume().map_err(|bad| {
+            let topic = pipeline.topic_of(lane);
+            let group = &pipeline.group;
+            let offset = committed
+                .map(|committed| committed.offset)
+                .or_else(|| checkpoint.map(|noted| noted.offset))
+                .unwrap_or(log.start);
+            NotRead::Unusable(format!(
+                "`{topic}/{partition}`: {bad}; restore the state topic, or reset the offset of group \
+                 `{group}` to {offset} to accept that later records are handled again"
+            ))
+        })
+    }
+
+    /// Checks whether a lane's position is past the end of its log, or has been.
+    fn past_end(
+        &self,
+        id: LaneId,
+        resume: &Resume,
+        checkpoint: Option<&LanePosition>,
+        log: LogRange,
+    ) -> Result<Option<PastEnd>, NotRead> {
+        let committed = self.stored.committed.stood.get(&id.lane);
+        let noted = committed.and_then(|committed| past_end::noted_end(&committed.metadata));
+        let next = resume.end();
+        let end = match noted {
+            Some(end) => end,
+            None if next <= log.end => return Ok(None),
+            None => {
+                let topic = self.restorer.pipeline.topic_of(id.lane);
+                let end = self.restorer.high_watermark(topic, id.partition)?;
+                if next <= end {
+                    return Err(NotRead::Yet(format!(
+                        "a transaction that writes `{topic}/{}` is open",
+                        id.partition
+                    )));
+                }
+                end
+            }
+        };
+        let note = match (committed, noted) {
+            (Some(committed), None) => Some(StoredOffset {
+                next: committed.offset,
+                metadata: past_end::with_note(&committed.metadata, end),
+            }),
+            (None, _) | (_, Some(_)) => None,
+        };
+        Ok(Some(PastEnd {
+            id,
+            next,
+            end,
+            correction: checkpoint.map_or(end, |noted| noted.offset.min(end)),
+            note,
+        }))
     }
 
     /// Where a lane without a position starts.
@@ -140,78 +207,88 @@ impl<'a> LaneStarts<'a> {
             }
             Lane::Control | Lane::Held | Lane::Replay => log.start,
         };
-        if let Some(loss) = loss(id, start, log) {
+        if let Some(loss) = deletion(id, start, log) {
             self.losses.push((loss, loss.to.since(loss.from)));
         }
         Ok(start.max(log.start))
     }
 
-    /// Adds a lane that continues from its last position.
-    fn resume(
+    /// Adds a lane that has a position.
+    fn add(
         &mut self,
         id: LaneId,
-        last: &LastPosition,
-        finished: FinishedOffsets,
+        resume: Resume,
+        checkpoint: Option<&LanePosition>,
         log: LogRange,
         task: &mut Restored,
-    ) {
+    ) -> Result<(), NotRead> {
         let lane = id.lane;
+        let pipeline = &self.restorer.pipeline;
         let committed = &self.stored.committed;
-        let lost = loss(id, last.offset, log);
-        let from = last.offset.max(log.start);
-        if lane == Lane::Source
-            && committed.mark.is_none()
-            && !self.stored.has_never_run()
-            && matches!(last.known, PositionOrigin::Noted(_))
-        {
-            self.warnings.push(ResumeWarning::FromCheckpoint(from));
-        }
-        let is_current = lost.is_none()
-            && !committed.differs_from(self.restorer.topology.hashes)
-            && self.stored.old_source().is_none();
-        task.lanes.push(match last.known {
-            PositionOrigin::Committed(_) if is_current => LaneStart::Committed(from),
-            // Commit immediately, or the next owner would find the same loss or change again.
-            PositionOrigin::Committed(_) => LaneStart::Fresh(from),
-            PositionOrigin::Noted(PositionAccuracy::Exact) => LaneStart::Fresh(from),
-            PositionOrigin::Noted(PositionAccuracy::AtLeast) => {
-                LaneStart::Stale { from, to: log.end }
-            }
-        });
+        let is_changed = committed.differs_from(self.restorer.topology.hashes)
+            || self.stored.old_source().is_some();
+        let start = match resume.start(&(log.start..log.end)) {
+            // Commit immediately, or the next owner would find the same change again.
+            LaneStart::Committed(from) if is_changed => LaneStart::Fresh(from),
+            start @ (LaneStart::Committed(_)
+            | LaneStart::Fresh(_)
+            | LaneStart::Stale { .. }
+            | LaneStart::Absent) => start,
+        };
+        let from = start.offset();
+        task.lanes.push(start);
+        self.warnings.extend(self.warning(lane, checkpoint, from));
         if matches!(lane, Lane::Tier(_)) {
-            let name = self.restorer.pipeline.policy.name_of(lane);
-            let position = TierPosition::new(name.as_bytes(), from, finished.count());
+            let name = pipeline.policy.name_of(lane);
+            let finished = resume.finished.count_in(from..log.end);
+            let position = TierPosition::new(name.as_bytes(), from, finished);
             if let Some(count) = committed.tier_counts.at(position) {
                 task.tier_counts.insert(lane, count);
             }
         }
-        if let Some(loss) = lost {
-            let deleted = loss.to.since(loss.from);
-            let unfinished = deleted.saturating_sub(finished.count_in(loss.from..loss.to));
-            self.losses.push((loss, unfinished));
+        let skipped = resume
+            .skipped(log.start, |offsets, finished| {
+                self.restorer.first_record(id, offsets, finished)
+            })
+            .map_err(|error| NotRead::Yet(error.to_string()))?;
+        let cause = match checkpoint.map(|noted| noted.standing) {
+            Some(PositionAccuracy::Exact) => LossCause::Skipped,
+            Some(PositionAccuracy::AtLeast) | None => LossCause::MaybeSkipped,
+        };
+        let skipped = skipped.map(|offsets| Loss {
+            id,
+            from: offsets.start,
+            to: offsets.end,
+            cause,
+        });
+        for loss in skipped.into_iter().chain(deletion(id, resume.offset, log)) {
+            self.losses
+                .push((loss, resume.unfinished_in(loss.from..loss.to)));
         }
-        task.finished.lanes.insert(lane, finished);
+        task.finished.lanes.insert(lane, resume.finished);
+        Ok(())
     }
 
-    /// The offsets above a lane's position whose records are committed already.
-    fn finished(&self, id: LaneId, last: &LastPosition) -> Result<FinishedOffsets, NotRead> {
-        let LaneId { partition, lane } = id;
-        let pipeline = &self.restorer.pipeline;
-        let name = pipeline.policy.name_of(lane);
-        let entries = &self.stored.finished;
-        let found = match &last.known {
-            PositionOrigin::Committed(metadata) => entries.at_commit(&name, last.offset, metadata),
-            PositionOrigin::Noted(accuracy) => entries.at_position(&name, last.offset, *accuracy),
+    /// Explains a start at `from` that an operator may not expect.
+    fn warning(
+        &self,
+        lane: Lane,
+        checkpoint: Option<&LanePosition>,
+        from: Offset,
+    ) -> Option<ResumeWarning> {
+        let Some(committed) = self.stored.committed.stood.get(&lane) else {
+            let is_unexpected = lane == Lane::Source && !self.stored.has_never_run();
+            return is_unexpected.then_some(ResumeWarning::FromCheckpoint(from));
         };
-        found.map_err(|bad| {
-            let topic = pipeline.topic_of(lane);
-            let group = &pipeline.group;
-            NotRead::Unusable(format!(
-                "`{topic}/{partition}`: {bad}; restore the state topic, or reset the offset of group \
-                 `{group}` to {} to accept that later records are handled again",
-                last.offset
-            ))
-        })
+        let last = checkpoint?.offset;
+        let topic = self.restorer.pipeline.topic_of(lane);
+        if committed.offset >= last {
+            None
+        } else if from < last {
+            Some(ResumeWarning::Rewound(topic.clone(), from..last))
+        } else {
+            (lane != Lane::Source).then(|| ResumeWarning::RewindIgnored(topic.clone()))
+        }
     }
 }
 
@@ -290,6 +367,31 @@ impl RestoreLoop {
         Ok(())
     }
 
+    /// The first record of a lane within `offsets` that is not finished.
+    fn first_record(
+        &self,
+        id: LaneId,
+        offsets: Range<Offset>,
+        finished: &FinishedOffsets,
+    ) -> Result<Option<Offset>, OpsError> {
+        let range = OffsetRange {
+            topic: self.pipeline.topic_of(id.lane).clone(),
+            partition: id.partition,
+            from: offsets.start,
+            to: offsets.end,
+        };
+        let mut first = None;
+        let reader = RangeReader::open(&self.kafka, &self.pipeline, Isolation::Committed)?;
+        reader.read(&[range], |_, record| {
+            if finished.contains(record.offset) {
+                return ControlFlow::Continue(());
+            }
+            first = Some(record.offset);
+            ControlFlow::Break(())
+        })?;
+        Ok(first)
+    }
+
     fn high_watermark(&self, topic: &TopicName, partition: Partition) -> Result<Offset, NotRead> {
         let client = self.uncommitted().map_err(NotRead::Never)?;
         Ok(offsets::log(&client.0, topic, partition, self.timeout.get())?.end)
@@ -297,10 +399,16 @@ impl RestoreLoop {
 }
 
 /// Returns the gap between a lane's position and its log start offset.
-fn loss(id: LaneId, from: Offset, log: LogRange) -> Option<Loss> {
+fn deletion(id: LaneId, from: Offset, log: LogRange) -> Option<Loss> {
     (from < log.start).then_some(Loss {
         id,
         from,
         to: log.start,
+        cause: LossCause::Deleted,
     })
+}
+
+/// An unknown id counts as the same.
+fn is_same_topic(stored: Option<TopicId>, current: Option<TopicId>) -> bool {
+    stored.zip(current).is_none_or(|(old, new)| old == new)
 }

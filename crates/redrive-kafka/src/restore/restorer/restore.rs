@@ -104,8 +104,9 @@ impl RestoreLoop {
         }
         let history = stored.take_history();
         let mut starts = LaneStarts::new(self, &comparison, &stored);
-        if let Some(stuck) = starts.resolve(&mut task)? {
-            return Ok(AttemptOutcome::Stuck(stuck));
+        let past_end = starts.resolve(&mut task)?;
+        if !past_end.is_empty() {
+            return Ok(AttemptOutcome::Stuck(BackgroundResult::PastEnd(past_end)));
         }
         for warning in stored.warnings(&task).into_iter().chain(starts.warnings) {
             warning.tell(&self.pipeline.name, partition);
@@ -143,16 +144,8 @@ impl RestoreLoop {
         fail_point!(BeforeCommitted);
         let client = self.stable()?;
         let timeout = self.timeout.get();
-        let mut committed = Committed::fetch(&client.0, &self.pipeline, partition, timeout)?;
+        let committed = Committed::fetch(&client.0, &self.pipeline, partition, timeout)?;
         fail_point!(AfterCommitted);
-        if committed
-            .mark
-            .is_some_and(|mark| mark.resume == ResumeState::Stale)
-        {
-            // Offsets committed while the task waited for an operator are valid only for the
-            // control lane.
-            committed.stood.retain(|lane, _| *lane == Lane::Control);
-        }
         Ok(committed)
     }
 
@@ -195,7 +188,7 @@ impl RestoreLoop {
                     || mark.lost.is_some()
                     || mark.paused
                     || mark.has_withdrawals
-                    || matches!(mark.resume, ResumeState::Holding(_))
+                    || mark.resume != ResumeState::On
             })
             || policy.topic_lanes().any(|lane| !committed.has_offset(lane) || committed.is_foreign(lane))
     }
