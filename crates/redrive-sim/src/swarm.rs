@@ -9,6 +9,7 @@ pub mod burst;
 pub mod change;
 pub mod handlers;
 pub mod interruption;
+pub mod reset;
 pub mod sources;
 pub mod strict;
 pub mod tenants;
@@ -117,6 +118,7 @@ pub fn add(mut plan: Plan) -> Plan {
         leave_capacity(&mut plan, &mut policy, random);
     }
     swarm.actions = actions::draw(&plan, &swarm, random);
+    reset::vary(plan.seed, &mut swarm.actions);
     plan.update = plan
         .update
         .take()

@@ -1,5 +1,6 @@
 //! The actions of operators and of the brokers' log cleaner in a swarm plan.
 
+use super::reset::Reset;
 use super::{Swarm, tenants};
 use crate::plan::Plan;
 use crate::random::Random;
@@ -19,8 +20,10 @@ pub enum Action {
     CancelDeferred(Option<Tenant>, u64),
     /// Resends the finished records of a partition.
     Resend(i32),
-    /// Stops all workers, and sets the group's source offsets back by at most this much.
-    Rewind(i64),
+    /// Stops all workers, and changes the group's offsets.
+    Reset(Reset),
+    /// Stops all workers, and corrects the offsets that a reset has left past the end.
+    CorrectOffsets,
     /// Removes replaced records and tombstones from the source.
     Compact,
     Retention,
@@ -64,7 +67,7 @@ pub(super) fn draw(plan: &Plan, swarm: &Swarm, random: &mut Random) -> Vec<(Dura
         35,
         &|random| Action::Resend(random.below(partitions) as i32),
     );
-    sometimes(25, &|random| Action::Rewind(*random.pick(&[0, 5, 1_000])));
+    sometimes(25, &|random| Action::Reset(Reset::rewind(*random.pick(&[0, 5, 1_000]))));
     sometimes(20, &|_| Action::Compact);
     sometimes(15, &|_| Action::Retention);
     if swarm.tenants.is_some() {

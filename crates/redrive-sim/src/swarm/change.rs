@@ -8,6 +8,8 @@ use std::time::Duration;
 use redrive_core::config::policy::{OrderKey, OrderMode, OrderPolicy, Policy};
 use redrive_core::state::repartition::Partitioner;
 
+use super::actions::Action;
+use super::reset::Reset;
 use crate::plan::{Fault, Plan};
 use crate::random::Random;
 
@@ -26,6 +28,8 @@ pub enum Change {
     Tears {
         percent: u64,
     },
+    /// The plan's only action is a [`Reset`], which spares no record.
+    Reset,
 }
 
 /// The source grows to the plan's partition count under load.
@@ -79,6 +83,21 @@ impl Plan {
         let percent = *random.pick(&[3, 10, 30]);
         self.judged_by_rows()
             .changed(Change::Tears { percent }, random)
+    }
+
+    /// The same plan with a reset under load, for some swarm seeds. Uses its own random stream.
+    pub fn with_reset(&self) -> Option<Self> {
+        let random = &mut Random::new(self.seed ^ 0x2e_5e7);
+        let has_rows = self.policy.order.key == OrderKey::Record && !self.forgets();
+        // With `verify`, a repeat of an applied record writes no row.
+        if !has_rows || self.policy.verifies() || !random.chance(40) {
+            return None;
+        }
+        let at = random.time(self.faults_end / 4, self.faults_end);
+        let action = (at, Action::Reset(Reset::draw(random)));
+        let mut plan = self.judged_by_rows().changed(Change::Reset, random)?;
+        plan.swarm.as_mut()?.actions.push(action);
+        Some(plan)
     }
 
     /// Leaves out what only the checker could follow.

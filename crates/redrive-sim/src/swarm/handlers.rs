@@ -30,7 +30,7 @@ impl Plan {
         swarm.actions.retain(|(_, action)| {
             matches!(
                 action,
-                Action::Resend(_) | Action::Rewind(_) | Action::Retention
+                Action::Resend(_) | Action::Reset(_) | Action::Retention
             )
         });
         let features = &mut plan.features;

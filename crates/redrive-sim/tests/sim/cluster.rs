@@ -44,6 +44,16 @@ pub(crate) struct Committed {
     order: u64,
 }
 
+/// The metadata of another client's offsets. Unlike the real runtime, the simulated one can commit an
+/// empty text too.
+const FROM_TOOL: &str = "tool";
+
+impl Committed {
+    pub(crate) fn is_from_tool(&self) -> bool {
+        self.metadata.starts_with(FROM_TOOL)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Cluster {
     partitions: i32,
@@ -154,13 +164,25 @@ impl Cluster {
 
     /// Commits a source offset for the group as another application would.
     pub(crate) fn commit_as_another_client(&mut self, partition: i32, offset: i64) {
+        self.edit_offset(TopicPartition::lane(Lane::Source, partition), Some(offset));
+    }
+
+    /// Sets or deletes an offset of the group as a tool would.
+    pub(crate) fn edit_offset(&mut self, place: TopicPartition, offset: Option<i64>) {
+        match offset {
+            Some(offset) => self.set_offset(place, offset, FROM_TOOL.to_owned()),
+            None => drop(self.committed.remove(&place)),
+        }
+    }
+
+    /// Commits an offset outside of any transaction.
+    pub(crate) fn set_offset(&mut self, place: TopicPartition, offset: i64, metadata: String) {
         let committed = Committed {
             offset,
-            metadata: String::new(),
+            metadata,
             order: 0,
         };
-        self.committed
-            .insert(TopicPartition::lane(Lane::Source, partition), committed);
+        self.committed.insert(place, committed);
     }
 
     /// Deletes the group's offsets for all lanes of a task.

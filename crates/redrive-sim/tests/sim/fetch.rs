@@ -13,10 +13,10 @@ use redrive_core::worker::read::{FoundEnd, FoundRecord, LoadedCases, RestoredTas
 use redrive_engine::Input;
 
 use super::cluster::log::Isolation;
-use super::cluster::{Topic, TopicPartition};
+use super::cluster::{Committed, Topic, TopicPartition};
 use super::plan::MicroStep;
 use super::planted_bugs::Bug;
-use super::positions::{self, StoredLane};
+use super::positions;
 use super::slot::Reader;
 use super::world::{WorkerStep, World};
 
@@ -55,7 +55,8 @@ impl World {
             let wait = self.latency() + self.delay(5, 50);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
         }
-        if self.awaits_keys(partition) || self.refuses_order(slot, partition) {
+        let is_refused = self.awaits_keys(partition) || self.refuses_order(slot, partition);
+        if is_refused || self.resets_under_load() && self.is_past_end(&places) {
             let wait = Duration::from_secs(5);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
         }
@@ -140,7 +141,7 @@ impl World {
         }
     }
 
-    /// Whether the commit mark or a missing offset requires the positions in the state topic.
+    /// Whether the commit mark or a missing or a tool's offset requires the positions in the state topic.
     fn needs_positions(&self, places: &[TopicPartition]) -> bool {
         let mark = self.mark(places[0].partition);
         mark.is_none_or(|mark| {
@@ -150,7 +151,7 @@ impl World {
                 || mark.resume == ResumeState::Stale
         }) || places
             .iter()
-            .any(|at| self.cluster.committed(*at).is_none())
+            .any(|at| self.cluster.committed(*at).is_none_or(Committed::is_from_tool))
     }
 
     pub(crate) fn restore_positions(
@@ -160,23 +161,14 @@ impl World {
         reads_state: bool,
         found: &mut Restored,
     ) {
-        let lanes = lanes.iter().map(|lane| {
-            let place = TopicPartition::lane(*lane, partition);
-            let committed = self.cluster.committed(place);
-            let log = self.cluster.log(place);
-            StoredLane {
-                lane: *lane,
-                committed: committed.map(|at| (at.offset, at.metadata.as_str())),
-                log: log.start()..log.end(),
-            }
-        });
         let topic = Topic::State;
         let log = self.cluster.log(TopicPartition { topic, partition });
         let state = log
             .data(0, if reads_state { log.end() } else { 0 })
             .filter(|(_, stored)| self.cluster.counts(stored.by))
             .map(|(_, stored)| &stored.record);
-        positions::restore(&self.plan.policy, lanes, state, found);
+        let task = (partition, lanes);
+        positions::restore(&self.plan.policy, &self.cluster, task, state, found);
         if self.bug == Some(Bug::ReturnsForgotten) {
             found.returns.0.clear();
         }

@@ -160,6 +160,12 @@ fn run_variants(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Pa
         let torn = change::run(plan, bug, lines).map_err(|failure| failure.named("with tears"))?;
         passed.reached.extend(torn.reached);
     }
+    if bug.is_none()
+        && let Some(plan) = plan.with_reset()
+    {
+        let reset = change::run(plan, bug, lines).map_err(|failure| failure.named("with a reset"))?;
+        passed.reached.extend(reset.reached);
+    }
     let jobs = plan.with_jobs();
     for (name, other) in [
         ("sources", plan.with_sources()),

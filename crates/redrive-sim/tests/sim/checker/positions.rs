@@ -122,15 +122,40 @@ impl Checker {
             self.loss.rewind(partition);
             self.moved.insert(partition);
         }
-        for place in places() {
-            let noted = self.noted_offset(place);
-            let finished = self
-                .exact_entry(place)
-                .map(|entry| entry.starting_at(noted));
-            self.finished.expire(place, finished.unwrap_or_default());
-            self.committed.insert(place, noted);
-        }
+        places().for_each(|place| self.return_to_checkpoint(place));
         Some(repeated)
+    }
+
+    /// Forgets the offset of one lane and its metadata. Returns false, and does nothing, unless the
+    /// lane's checkpoint says exactly the same.
+    pub(crate) fn lose_offset(
+        &mut self,
+        cluster: &Cluster,
+        place: TopicPartition,
+        checkpoint: &LanePosition,
+    ) -> bool {
+        let is_exact = checkpoint.standing == PositionAccuracy::Exact
+            && self.noted.get(&place) == Some(checkpoint)
+            && self.first_repeated(cluster, place).is_none();
+        if !is_exact {
+            return false;
+        }
+        if place.topic == Topic::Source {
+            self.loss.rewind(place.partition);
+            self.moved.insert(place.partition);
+        }
+        self.return_to_checkpoint(place);
+        self.reached.insert(Situation::Swarm("metadata erased"));
+        true
+    }
+
+    fn return_to_checkpoint(&mut self, place: TopicPartition) {
+        let noted = self.noted_offset(place);
+        let finished = self
+            .exact_entry(place)
+            .map(|entry| entry.starting_at(noted));
+        self.finished.expire(place, finished.unwrap_or_default());
+        self.committed.insert(place, noted);
     }
 
     fn note(

@@ -41,12 +41,13 @@ impl Checker {
     }
 
     /// Sets a task's source offset back by at most `by`, without finished offsets. Returns the new
-    /// offset and the records that are repeated.
+    /// offset and the records that are repeated. Only an offset before the `checkpoint` is a rewind.
     pub(crate) fn rewind(
         &mut self,
         cluster: &Cluster,
         partition: i32,
         by: i64,
+        checkpoint: Option<i64>,
     ) -> Option<(i64, Vec<RecordOrigin>)> {
         let place = TopicPartition::lane(Lane::Source, partition);
         let committed = cluster.committed(place)?.offset;
@@ -56,7 +57,7 @@ impl Checker {
             .iter()
             .rfind(|root| !self.can_rewind(cluster, **root));
         let to = last_fixed.map_or(lowest, |root| root.offset + 1);
-        if to > committed || self.finished.mark(partition).contains(" stale") {
+        if to > committed || checkpoint.is_some_and(|checkpoint| to >= checkpoint) {
             return None;
         }
         let repeated = self.read_again(cluster, place, to)?;

@@ -40,7 +40,8 @@ impl World {
             }
             Action::CancelDeferred(tenant, percent) => self.cancel_deferred(tenant, percent),
             Action::Resend(partition) => self.resend(partition),
-            Action::Rewind(by) => self.begin_outage(Shutdown::Graceful, OffsetChange::Rewind(by)),
+            Action::Reset(reset) => self.begin_outage(reset.shutdown, OffsetChange::Reset(reset)),
+            Action::CorrectOffsets => self.begin_outage(Shutdown::Graceful, OffsetChange::Correction),
             // An input topic is never compacted.
             Action::Compact if self.sources.is_some() => {}
             Action::Compact => {

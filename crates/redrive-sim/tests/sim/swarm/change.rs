@@ -1,4 +1,5 @@
-//! Runs a plan in which the source grows, the order is turned off or on, or commits tear, under load.
+//! Runs a plan in which the source grows, the order is turned off or on, commits tear or offsets are reset,
+//! under load.
 //!
 //! The checker's models know one order setting, one task for each key and whole transactions, so they
 //! cannot follow such a run. It is judged at the handler, across tasks, and by the outputs. A task may stop
@@ -6,6 +7,7 @@
 
 mod grow;
 mod order;
+mod reset;
 mod rows;
 mod tears;
 
@@ -23,6 +25,7 @@ use redrive_engine::{Input, SourceWait};
 use redrive_sim::swarm::change::{Change, Growth};
 
 use self::grow::Command;
+use self::reset::Resets;
 use self::rows::Rows;
 use self::tears::Tears;
 use crate::cluster::TopicPartition;
@@ -44,6 +47,7 @@ pub(crate) struct Changes {
     command: Command,
     pub(crate) rows: Rows,
     pub(crate) tears: Tears,
+    resets: Resets,
     /// The result of the last check for the end of the run.
     has_ended: bool,
     /// Whether it has ended with a stopped key.
@@ -74,6 +78,9 @@ pub(crate) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<
             return Ok(());
         }
         world.check_tears().map_err(wrong)?;
+        if world.resets_under_load() {
+            world.check_skips().map_err(wrong)?;
+        }
         let rows = world.changes.rows.check(world);
         if rows.is_err() && Exemption::TornAndMissed.covers(world.changes.tears.was_missed) {
             return Ok(());
@@ -86,7 +93,7 @@ impl World {
     fn growth(&self) -> Option<&Growth> {
         match self.plan.change()? {
             Change::Growth(growth) => Some(growth),
-            Change::Order { .. } | Change::Tears { .. } => None,
+            Change::Order { .. } | Change::Tears { .. } | Change::Reset => None,
         }
     }
 
@@ -152,6 +159,9 @@ impl World {
     /// Adds what the restorer finds out about a change.
     pub(crate) fn restore_change(&mut self, slot: usize, partition: i32, found: &mut Restored) {
         self.restore_order(slot, partition, found);
+        if self.resets_under_load() {
+            self.check_restore_after_reset(partition, found);
+        }
         if let Some(growth) = self.growth()
             && self.bug != Some(Bug::MovedKeysRead)
         {
@@ -207,7 +217,8 @@ impl World {
             && (is_late || self.state_snapshot().task_with_deferrals().is_some())
             && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
         self.changes.needs_operator = needs_operator;
-        self.changes.has_ended = self.changes.command.has_refused || needs_operator || has_ended;
+        self.changes.has_ended = !self.is_reset_pending()
+            && (self.changes.command.has_refused || needs_operator || has_ended);
         // Each check reads all logs, and a long schedule can take days.
         let pause = self.now.saturating_sub(self.plan.faults_end) / 20;
         self.after(pause.max(Duration::from_secs(1)), Step::CheckChange);

@@ -19,7 +19,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 67] = [
+const SITUATIONS: [&str; 72] = [
     "polls counted",
     "count restarted",
     "job without a location",
@@ -33,6 +33,11 @@ const SITUATIONS: [&str; 67] = [
     "resent",
     "offsets reset",
     "rewound",
+    "metadata erased",
+    "reset under load",
+    "finished across a reset",
+    "skip counted",
+    "past the end",
     "compacted",
     "forgotten",
     "isolation",

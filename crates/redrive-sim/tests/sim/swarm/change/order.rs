@@ -20,7 +20,7 @@ impl World {
     pub(super) fn has_order_for_good(&self) -> bool {
         match self.plan.change() {
             Some(Change::Order { off, .. }) => self.now >= off.end,
-            Some(Change::Growth(_) | Change::Tears { .. }) | None => {
+            Some(Change::Growth(_) | Change::Tears { .. } | Change::Reset) | None => {
                 self.plan.policy.order.keeps_state()
             }
         }
@@ -52,9 +52,10 @@ impl World {
             let keys = Box::new(self.keys_under(&order, partition));
             found.keys = (cleans_up && keys.is_needed()).then_some(keys);
         }
+        let has_run = found.mark.is_some() || found.is_mark_missing && self.resets_under_load();
         let offsets = found.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
         if let Some(offsets) = offsets
-            && found.mark.is_some()
+            && has_run
         {
             offsets.has_history = true;
         }

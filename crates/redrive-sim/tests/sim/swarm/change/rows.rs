@@ -78,7 +78,11 @@ impl Rows {
     /// No row is older than an ordered record whose output is committed. That holds for a handler that
     /// overwrites, and for one that writes only higher versions.
     pub(super) fn check(&self, world: &World) -> Result<(), Finding> {
-        let mut succeeded = succeeded(world)?;
+        let mut succeeded = if world.resets_under_load() {
+            world.succeeded_after_reset()?
+        } else {
+            succeeded(world)?
+        };
         // A stopped key ends the run, possibly before the records of an undone commit have been repeated.
         if world.changes.needs_operator && world.tears_commits() {
             succeeded.retain(|root| {
