@@ -63,6 +63,7 @@ mod masks;
 mod memory;
 mod missing_acls;
 mod monitoring;
+mod offset_resets;
 mod operator_commands;
 mod out_of_order;
 mod outages;

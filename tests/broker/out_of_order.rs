@@ -55,7 +55,7 @@ fn source_at(test: &TestPipeline, offset: Offset) -> TopicPartitionList {
 }
 
 /// The group's offset and its metadata.
-fn committed(test: &TestPipeline) -> (Offset, String) {
+pub(crate) fn committed(test: &TestPipeline) -> (Offset, String) {
     let list = source_at(test, Offset::Invalid);
     let found = test
         .kafka

@@ -186,10 +186,6 @@ fn an_offset_past_the_log_end_blocks_its_task_and_is_logged_once() {
             .lines()
             .any(|line| line.starts_with(blocked) && seconds(line) > Some(2.0))
     });
-    kafka.produce(&source, None, &[(None, Some(b"value".as_slice())); 3]);
-    eventually("the task resumes", || {
-        probes.ask("/ready").unwrap().text == "ok\n"
-    });
     assert_eq!(process.end().code(), Some(0));
     let log = log.contents();
     assert_eq!(log.matches("past the log end").count(), 1, "{log}");

@@ -369,7 +369,14 @@ fn partition_metrics_are_removed_with_the_partition() {
     let lost = |partition| {
         let lane = Lane::Tier(TierIndex(0));
         let cause = event::task::LossCause::Deleted;
-        event::task::records_lost(&telemetry, partition, lane, Offset(10)..Offset(25), 15, cause);
+        event::task::records_lost(
+            &telemetry,
+            partition,
+            lane,
+            Offset(10)..Offset(25),
+            15,
+            cause,
+        );
     };
     let series = |partition: i32| {
         let labels = format!("lane=\"retry.5s\",partition=\"{partition}\",pipeline=\"payments\"");

@@ -398,7 +398,8 @@ impl LaneState {
         }
         let finished = self.finished_after(count);
         let end = finished.end()?;
-        let has_only_holes = || self.window.offsets_after(count, end).len() + count == self.window.len();
+        let has_only_holes =
+            || self.window.offsets_after(count, end).len() + count == self.window.len();
         (stands_still || has_only_holes()).then_some(finished)
     }
 

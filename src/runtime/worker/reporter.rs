@@ -496,7 +496,10 @@ impl Reporter {
         } = *lane;
         let partition = id.partition;
         let by = cause_of(id.lane);
-        let is_known = self.blocked.tasks(by, BlockedScope::Range).contains(&partition);
+        let is_known = self
+            .blocked
+            .tasks(by, BlockedScope::Range)
+            .contains(&partition);
         if self.tasks.contains_key(&partition) && !is_known {
             event::task::past_log_end(&self.telemetry, partition, id.lane, next, end, correction);
             event::lane::out_of_range(&self.telemetry, partition, by, self.clock.mono());

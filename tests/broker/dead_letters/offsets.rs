@@ -214,10 +214,10 @@ fn the_versions_of_a_key_rise_when_it_moves_to_a_new_partition() {
     assert_newest(&incident, 0, "d1 d2!");
     send(&incident, 0, "d3");
     assert_handled(&incident, "d1 d3");
-    incident.restart_after(|_| rewind(kafka, &pipeline, 3));
+    incident.restart_after(|_| rewind(kafka, &pipeline, 2));
     assert_newest(&incident, 0, "d4!");
     send(&incident, 0, "d5");
-    assert_handled(&incident, "d1 d3 d5");
+    assert_handled(&incident, "d1 d3 d3 d5");
     incident.restart_after(|_| {
         kafka.grow(pipeline.source.as_str(), 2);
         ends(&text, 0, "topics grow --partitioner java");
@@ -234,7 +234,7 @@ fn assert_newest_after_state_loss(also: impl Fn(&Pipeline)) {
     let pipeline = incident.fixture.pipeline.clone();
     let state = pipeline.state.name.as_str();
     assert_newest(&incident, 0, "d1!");
-    incident.restart_after(|_| rewind(kafka, &pipeline, 1));
+    incident.restart_after(|_| rewind(kafka, &pipeline, 0));
     assert_newest(&incident, 0, "d2!");
     incident.restart_after(|_| {
         also(&pipeline);
@@ -257,7 +257,7 @@ fn the_versions_of_a_key_rise_when_a_recreated_source_has_it_in_another_partitio
     send(&incident, 1, "c1");
     assert_handled(&incident, "c1");
     assert_newest(&incident, 0, "d1 d2!");
-    incident.restart_after(|_| rewind(kafka, &pipeline, 2));
+    incident.restart_after(|_| rewind(kafka, &pipeline, 1));
     assert_newest(&incident, 0, "d3!");
     incident.restart_after(|_| {
         kafka.delete(pipeline.source.as_str());

@@ -100,7 +100,10 @@ pub(super) fn plan(
         let is_short = |finished: FinishedOffsets| {
             finished.encoded_len() <= cx.policy.out_of_order.metadata_bytes
         };
-        count > 0 && state.finished_behind_slow_calls(count, now).is_some_and(is_short)
+        count > 0
+            && state
+                .finished_behind_slow_calls(count, now)
+                .is_some_and(is_short)
     };
     let takes_all = || {
         task.commit.backoff(Part::Records).is_some()

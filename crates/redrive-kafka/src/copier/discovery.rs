@@ -221,8 +221,7 @@ impl Session<'_> {
         let mut open = Vec::from_iter(topics.chunks(offsets::CHUNK));
         while let Some(topics) = open.pop() {
             let first = rdkafka::Offset::Offset(0);
-            let list =
-                offsets::list_at(topics.iter().map(|topic| (*topic, Partition(0), first)))?;
+            let list = offsets::list_at(topics.iter().map(|topic| (*topic, Partition(0), first)))?;
             match self.producer.validate_offsets(&list, &self.group, TIMEOUT) {
                 Err(TransactionCallError::Abort {
                     code: RDKafkaErrorCode::TopicAuthorizationFailed,

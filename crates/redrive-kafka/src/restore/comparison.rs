@@ -80,7 +80,7 @@ impl Comparison<'_> {
         Err(NotRead::Unusable(format!(
             "the stored positions are from another cluster, or all their topics were recreated; on a \
              mirror, stop it and all workers, and run `redrive failover`; to start over instead, delete \
-             group `{}` and topic `{}` as in docs/operations/topology-changes.md#start-over; see docs/operations/failover.md",
+             group `{}` and topic `{}` as in docs/operations/offsets.md#start-over; see docs/operations/failover.md",
             self.pipeline.group, self.pipeline.state.name
         )))
     }

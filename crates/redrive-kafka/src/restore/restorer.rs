@@ -435,7 +435,8 @@ impl RestoreLoop {
             )
         )
         .then(MonotonicTimer::start);
-        let is_due = |why: &BackgroundResult| asked.reported != Some(report_key(why)) || has_note(why);
+        let is_due =
+            |why: &BackgroundResult| asked.reported != Some(report_key(why)) || has_note(why);
         if let Some(why) = why.filter(is_due) {
             asked.reported = Some(report_key(&why));
             answer(why);

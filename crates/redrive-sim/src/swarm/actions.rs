@@ -67,7 +67,9 @@ pub(super) fn draw(plan: &Plan, swarm: &Swarm, random: &mut Random) -> Vec<(Dura
         35,
         &|random| Action::Resend(random.below(partitions) as i32),
     );
-    sometimes(25, &|random| Action::Reset(Reset::rewind(*random.pick(&[0, 5, 1_000]))));
+    sometimes(25, &|random| {
+        Action::Reset(Reset::rewind(*random.pick(&[0, 5, 1_000])))
+    });
     sometimes(20, &|_| Action::Compact);
     sometimes(15, &|_| Action::Retention);
     if swarm.tenants.is_some() {

@@ -73,7 +73,10 @@ impl Reset {
 
     pub fn edit(&self, lane: Lane, partition: i32) -> Option<Edit> {
         let place = ((lane.index() as u64) << 32) | partition as u64;
-        if self.omits.is_some_and(|seed| mix(seed ^ place).is_multiple_of(2)) {
+        if self
+            .omits
+            .is_some_and(|seed| mix(seed ^ place).is_multiple_of(2))
+        {
             return None;
         }
         if lane == Lane::Source {

@@ -149,9 +149,11 @@ impl World {
                 || mark.lost.is_some()
                 || mark.paused
                 || mark.resume == ResumeState::Stale
-        }) || places
-            .iter()
-            .any(|at| self.cluster.committed(*at).is_none_or(Committed::is_from_tool))
+        }) || places.iter().any(|at| {
+            self.cluster
+                .committed(*at)
+                .is_none_or(Committed::is_from_tool)
+        })
     }
 
     pub(crate) fn restore_positions(

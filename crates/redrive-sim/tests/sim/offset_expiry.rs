@@ -108,7 +108,9 @@ impl World {
             Edit::Back(by) => {
                 let checkpoint = self.checkpoint_of(Lane::Source, partition);
                 let before = checkpoint.map(|checkpoint| checkpoint.offset.0);
-                if let Some((to, repeated)) = self.checker.rewind(&self.cluster, partition, by, before) {
+                if let Some((to, repeated)) =
+                    self.checker.rewind(&self.cluster, partition, by, before)
+                {
                     self.edit_offset(source, Some(to));
                     return Some(repeated);
                 }

@@ -163,7 +163,8 @@ fn run_variants(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Pa
     if bug.is_none()
         && let Some(plan) = plan.with_reset()
     {
-        let reset = change::run(plan, bug, lines).map_err(|failure| failure.named("with a reset"))?;
+        let reset =
+            change::run(plan, bug, lines).map_err(|failure| failure.named("with a reset"))?;
         passed.reached.extend(reset.reached);
     }
     let jobs = plan.with_jobs();

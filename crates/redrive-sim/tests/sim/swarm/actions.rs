@@ -41,7 +41,9 @@ impl World {
             Action::CancelDeferred(tenant, percent) => self.cancel_deferred(tenant, percent),
             Action::Resend(partition) => self.resend(partition),
             Action::Reset(reset) => self.begin_outage(reset.shutdown, OffsetChange::Reset(reset)),
-            Action::CorrectOffsets => self.begin_outage(Shutdown::Graceful, OffsetChange::Correction),
+            Action::CorrectOffsets => {
+                self.begin_outage(Shutdown::Graceful, OffsetChange::Correction)
+            }
             // An input topic is never compacted.
             Action::Compact if self.sources.is_some() => {}
             Action::Compact => {

@@ -193,7 +193,8 @@ impl World {
                 edited.edit, edited.skipped, edited.repeated
             );
             if !finished.is_empty() {
-                self.reached.insert(Situation::Swarm("finished across a reset"));
+                self.reached
+                    .insert(Situation::Swarm("finished across a reset"));
             }
             if !is_right {
                 self.judge(found("reset", detail));
@@ -252,7 +253,9 @@ impl World {
             .filter(|(place, _)| place.topic != Topic::Source)
             .flat_map(|(place, lane)| {
                 let log = self.cluster.log(*place);
-                lane.repeated.iter().filter_map(move |at| log.at(*at)?.origin)
+                lane.repeated
+                    .iter()
+                    .filter_map(move |at| log.at(*at)?.origin)
             })
             .collect();
         let accepted_keys: BTreeSet<_> = accepted.iter().map(|root| key_of(*root)).collect();
