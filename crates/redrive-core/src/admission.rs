@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::config::policy::{OrderMode, Policy};
 use crate::operator::case::CaseFloor;
-use crate::record::class::Reason;
+use crate::record::class::{Reason, ReasonName};
 use crate::record::envelope::Envelope;
 use crate::record::headers::held_fate::HeldFate;
 use crate::record::headers::{input, job, place};
@@ -27,6 +27,9 @@ pub mod contiguous;
 mod intake;
 mod latest;
 mod tombstone;
+
+/// The reason of a source record that is older than a finished record of its key in another partition.
+pub const OVERTAKEN: Reason = Reason::Named(ReasonName::from_static("overtaken"));
 
 /// What happens to a record that has its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,6 +151,13 @@ impl KeyView<'_> {
 
     /// Whether a later record of the key may have overtaken this one. Only a replay can be overtaken.
     pub fn standing(&self, envelope: &Envelope) -> Standing {
+        let first_failure = envelope.life.first_failure.as_ref();
+        if envelope.life.replay.is_some()
+            && first_failure.is_some_and(|first| first.reason == OVERTAKEN)
+            && !is_forced(envelope)
+        {
+            return Standing::Overtaken;
+        }
         // A blocker is matched by position, so a replay that was never called can match another's retry.
         let is_retried = self.retry == Some(BlockedBy::Itself) && envelope.life.executions > 0;
         if self.epoch.is_none()

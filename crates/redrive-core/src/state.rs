@@ -67,7 +67,7 @@ use crate::record::position::{InitialPartitionCount, Offset, TopicId, TopicName}
 use crate::state::deferred::DeferredEntry;
 use crate::state::guard::MICROSECONDS_KEY;
 use crate::state::job_slots::JobSlotId;
-use crate::state::repartition::{KEYS_MOVED_KEY, STAGE_KEY};
+use crate::state::repartition::{KEYS_MOVED_KEY, KeyId, STAGE_KEY, Turn};
 use crate::time::Timestamp;
 use applied::APPLIED;
 use blockers::BLOCKERS;
@@ -159,6 +159,8 @@ pub enum StateEntry<'a> {
     Stage,
     /// The marker that repartitioning has written the partition's keys.
     Placed,
+    /// The turn of a record key whose records are in several tasks, or `None` for a tombstone.
+    Turn(KeyId, Option<Turn>),
     /// A topology setting that the state depends on.
     Setting(Setting),
     /// Of a kind that this version does not know.
@@ -352,6 +354,7 @@ impl<'a> StateEntry<'a> {
                     Some(GuardKey::Late(key)) => Self::Late(key),
                     None => withdrawn::entry_of(whole)
                         .or_else(|| tail::entry_of(whole, value))
+                        .or_else(|| repartition::entry_of(whole, value))
                         .or_else(|| returns::entry_of(whole))
                         .or_else(|| deferred::entry_of(whole))
                         .or_else(|| JobSlotId::read(whole).map(Self::JobSlot))

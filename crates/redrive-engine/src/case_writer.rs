@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{
     Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt, State, Step,
 };
@@ -44,6 +45,7 @@ pub(crate) fn write(
         keys,
         staged,
         partition,
+        policy: cx.policy,
         wording: Wording::of(cx.policy),
         now: cx.now.wall,
         writes,
@@ -75,6 +77,7 @@ struct CaseWriter<'a> {
     keys: &'a KeyOrder,
     staged: &'a mut StagedCases,
     partition: Partition,
+    policy: &'a Policy,
     wording: Wording,
     now: Timestamp,
     writes: &'a mut Vec<Write>,
@@ -266,6 +269,12 @@ impl CaseWriter<'_> {
             }
             Disposition::Drop(Dropped::Withdrawn) => {
                 let detail = match case {
+                    _ if self
+                        .keys
+                        .is_elsewhere(self.partition, &settled.envelope, self.policy) =>
+                    {
+                        "its key is in another task; repeat the replay".to_owned()
+                    }
                     _ if imported => "it is there already".to_owned(),
                     Some(case) if case.state_at(self.now) > State::Open => {
                         format!("its case is {}", self.wording.describe(case, self.now))

@@ -90,6 +90,8 @@ pub(crate) struct Deferral {
     parked: CompactMap<(KeyHash, Offset), ()>,
     /// The first records of keys that have an owner, whose memory went to other keys. They are not picked.
     displaced: BTreeMap<Offset, KeyHash>,
+    /// The first records of keys that another task has. They are not picked before the next restore.
+    awaiting_turn: BTreeSet<Offset>,
     pub(crate) postponed: Postponed,
     /// The numbers that this owner has given to positions in the front and the back.
     numbers: Range<i64>,
@@ -544,6 +546,14 @@ impl Deferral {
         }
     }
 
+    /// A record of the pending load follows one in another task.
+    pub(crate) fn await_turn(&mut self, offset: Offset) {
+        if self.is_requested(offset) {
+            self.unpick(offset);
+            self.awaiting_turn.insert(offset);
+        }
+    }
+
     pub(crate) fn may_load(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.backlogs
             .get(tenant)
@@ -773,6 +783,7 @@ impl Deferral {
     fn may_be_picked(&self, offset: Offset) -> bool {
         self.stored.get(offset).is_some()
             && !self.postponed.contains(offset)
+            && !self.awaiting_turn.contains(&offset)
             && self.predecessor(offset).is_none_or(|before| {
                 let is_ahead = match self.picked.get(&before) {
                     // A load can end early, so the earlier record must come first in the same one.

@@ -59,7 +59,6 @@ pub(crate) fn admit(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
-    source_limit::update(task, cx);
     // Operator requests come first, then the records that have already waited.
     let first = Lane::Tier(TierIndex(0)).index();
     let next = task

@@ -8,6 +8,7 @@ use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TierIndex};
 use redrive_core::state::guard::KeyHash;
+use redrive_core::state::repartition::Growth;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Part;
 
@@ -162,9 +163,17 @@ impl Task {
         self.phase == TaskPhase::Running
     }
 
-    pub(crate) fn has_buffered_retry(&self) -> bool {
-        let mut lanes = self.lanes();
-        lanes.any(|(lane, state)| matches!(lane, Lane::Tier(_)) && !state.buffered().is_empty())
+    /// Whether the task needs a round of repartitioning.
+    pub(crate) fn growth(&self) -> Growth {
+        let Some(check) = &self.source_limit.placement else {
+            return Growth::Settled;
+        };
+        let waits =
+            self.source_limit.wait.is_some() || self.order.has_turns() || self.control.is_closing();
+        match check.growth() {
+            Growth::Settled if waits => Growth::Moving,
+            growth @ (Growth::Settled | Growth::Moving | Growth::Unplaced) => growth,
+        }
     }
 
     pub(crate) const fn is_revoking(&self) -> bool {

@@ -1,37 +1,29 @@
-//! Continues a pipeline after its source has gained partitions, by moving the state of its keys.
+//! Continues a pipeline after its source has gained partitions. A worker and `topics grow` both run this.
 //!
-//! 1. Wait until the producers use the new count, and the old tasks have finished the records and the
-//!    retries of the keys that leave them. Without workers, each such wait is a refusal.
-//! 2. Add partitions to redrive's own topics, and close all tasks.
-//! 3. Check again. If anything is in the way, reopen the tasks.
-//! 4. Move each key atomically, and reopen all tasks in the last transaction.
-//!
-//! If old records lie behind those of keys that have moved, steps 2 to 4 run in several
-//! [rounds](redrive_core::state::repartition::Backlog).
-//!
-//! With `sources`, the same steps add tasks, but only while no worker runs. [`source_topics`] continues
-//! a source topic that has grown.
+//! With one `source`, the keys move in [rounds](redrive_core::state::repartition::Planner). With `sources`,
+//! [`run`] adds tasks, and [`source_topics`] continues a source topic that has grown.
 
 use std::num::{NonZeroU32, TryFromIntError};
-use std::thread;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
 
-use self::progress::Progress;
-use self::survey::{Survey, Surveyor};
-use self::tasks::{Closure, Tasks};
 use crate::client::Clocks;
 use redrive_core::record::position::TopicName;
-use redrive_core::state::repartition::{Layout, NextStep, Partitioner};
-use redrive_kafka::admin;
-use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
+use redrive_core::state::repartition::{Move, Partitioner};
+use redrive_kafka::admin::plan::{TopicAction, TopicPlan};
 use redrive_kafka::client::error::{AdminError, OpsError};
 use redrive_kafka::operator::control_client::Actor;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod backlog;
+mod cases;
+mod input_topic;
+mod logs;
 mod progress;
+mod rounds;
 pub mod source_topics;
 mod survey;
 mod tasks;
@@ -43,11 +35,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// What the operator asks for.
 #[derive(Clone)]
 pub struct RepartitionRequest {
-    /// The partitioner of the source topic's producers.
-    pub partitioner: Partitioner,
-    /// The target partition count. The default is that of the source.
+    /// The partitioner of the source topic's producers. The default is inferred from the records.
+    pub partitioner: Option<Partitioner>,
+    /// The run is refused unless the source has at least this many partitions.
     pub partitions: Option<NonZeroU32>,
-    /// Continue even if keys or unread source records are not where the partitioner puts them.
+    /// If the partitioner does not fit the records, take one that does, or else [`Partitioner::Custom`].
     pub accept_misplaced: bool,
     /// The producers have switched once no record has arrived by the old count for this long.
     pub settle: Duration,
@@ -56,6 +48,31 @@ pub struct RepartitionRequest {
     /// Appears in the audit records of the requests to the workers.
     pub actor: Actor,
     pub clocks: Clocks,
+    pub until: Until,
+    pub cancel: CancelFlag,
+}
+
+/// When a run is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// The tasks read without limits. Keys with retries may still be in their old tasks.
+    Placed,
+    /// Every key is in its final task.
+    Finished,
+}
+
+/// Ends a run from another thread.
+#[derive(Clone, Debug, Default)]
+pub struct CancelFlag(Arc<AtomicBool>);
+
+impl CancelFlag {
+    pub fn cancel(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_cancelled(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// The keys that move, or the reasons why none may.
@@ -74,6 +91,10 @@ pub struct RepartitionReport {
     pub merged: usize,
     /// The keys that are copied to all tasks because they have no record key.
     pub copied: usize,
+    /// The keys whose new records wait until their work in another task has ended.
+    pub waiting_keys: usize,
+    /// The name of the partitioner that was used.
+    pub partitioner: Option<&'static str>,
     pub refusals: Vec<String>,
     /// What a run would wait for now. Only a dry run ends with any.
     pub waits: Vec<String>,
@@ -87,8 +108,8 @@ pub enum RepartitionOutcome {
     Refused,
     /// A dry run found changes to make.
     WouldChange,
-    /// The state has the target partition count, which is below that of the source.
-    SourceHasMorePartitions,
+    /// The run has ended early. The next one continues.
+    Cancelled,
     /// redrive's own topics and the state match the source.
     Done,
 }
@@ -128,7 +149,16 @@ impl From<AdminError> for RepartitionError {
 }
 
 impl RepartitionReport {
+    fn count(&mut self, of_key: &Move<'_>) {
+        self.keys += 1;
+        self.moved += usize::from(!of_key.puts.is_empty());
+        self.held += of_key.held;
+        self.merged += usize::from(of_key.is_merged);
+        self.copied += usize::from(of_key.is_copied);
+    }
+
     fn add_moves(&mut self, round: &Self) {
+        self.keys = self.keys.max(round.keys);
         self.moved += round.moved;
         self.held += round.held;
         self.merged += round.merged;
@@ -144,113 +174,9 @@ pub fn run(
     request: &RepartitionRequest,
     on_wait: &mut dyn FnMut(&[String]),
 ) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
-    let mut topology = topology.clone();
-    topology.pipelines = vec![pipeline.clone()];
-    let plan = admin::plan(&topology)?.released();
-    if plan.verdict() == PlanVerdict::Refused {
-        return Err(RepartitionError::TopicsDiffer);
-    }
-    let source = partition_count(&plan, &pipeline.source).ok_or(RepartitionError::TopicsDiffer)?;
-    let tasks = Tasks::open(&topology, pipeline, request)?;
-    let unfinished = tasks.state().unfinished();
-    let partitions = unfinished.map(|(_, to)| to).or(request.partitions);
-    let layout = Layout {
-        partitioner: request.partitioner,
-        partitions: partitions.unwrap_or(source),
-        source,
-    };
-    let mut repartitioning = Repartitioning {
-        request,
-        surveyor: Surveyor::open(&topology.kafka, pipeline, request, &plan, layout)?,
-        tasks,
-        plan: Some(plan),
-        progress: Progress::new(on_wait),
-        moved: RepartitionReport::default(),
-    };
-    let (outcome, mut report) = repartitioning.run()?;
-    report.add_moves(&repartitioning.moved);
-    Ok((outcome, report))
-}
-
-struct Repartitioning<'a> {
-    request: &'a RepartitionRequest,
-    surveyor: Surveyor<'a>,
-    tasks: Tasks<'a>,
-    /// The changes of the topics, until they are applied.
-    plan: Option<TopicPlan>,
-    progress: Progress<'a>,
-    /// The moves of the earlier rounds.
-    moved: RepartitionReport,
-}
-
-impl Repartitioning<'_> {
-    fn run(&mut self) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
-        loop {
-            self.tasks.refresh()?;
-            let mut survey = self.surveyor.survey(&self.tasks)?;
-            let is_done = survey.is_done && self.plan.as_ref().is_none_or(needs_nothing);
-            let mut has_finished = is_done;
-            // Tasks that an interrupted run has closed must be reopened even after a refusal, since lanes
-            // may have to be drained.
-            let must_close = survey.may_move() && !is_done || self.tasks.is_any_closed();
-            if must_close && !self.request.dry_run {
-                survey = self
-                    .round()
-                    .map_err(|error| RepartitionError::Unfinished(Box::new(error)))?;
-                has_finished = survey.may_move() && survey.step == NextStep::Finish;
-            }
-            let has_moved = must_close && survey.may_move();
-            let report = survey.report;
-            let outcome = if !report.refusals.is_empty() {
-                RepartitionOutcome::Refused
-            } else if has_finished && report.partitions < report.source_partitions {
-                RepartitionOutcome::SourceHasMorePartitions
-            } else if has_finished {
-                RepartitionOutcome::Done
-            } else if self.request.dry_run {
-                RepartitionOutcome::WouldChange
-            } else {
-                if has_moved {
-                    self.moved.add_moves(&report);
-                }
-                self.progress.show(&report.waits);
-                thread::sleep(POLL_INTERVAL);
-                continue;
-            };
-            return Ok((outcome, report));
-        }
-    }
-
-    /// Closes the tasks, moves what may move, and reopens them. Returns what it has found in between.
-    fn round(&mut self) -> Result<Survey, RepartitionError> {
-        let has_copier = self.tasks.pipeline().policy.sources.is_some();
-        if !has_copier {
-            self.apply_plan()?;
-        }
-        let closure = self.tasks.close(&mut self.progress)?;
-        let mut survey = self.surveyor.survey(&self.tasks)?;
-        if let Closure::Refused(reason) = closure {
-            survey.report.refusals = vec![reason];
-        }
-        if !survey.may_move() {
-            self.tasks.reopen()?;
-            return Ok(survey);
-        }
-        if has_copier {
-            // The copier places records by the input topic's partition count, so it must not run
-            // between that change and the move.
-            self.tasks.begin_move(survey.layout)?;
-            self.apply_plan()?;
-        }
-        self.tasks.move_keys(&survey)?;
-        Ok(survey)
-    }
-
-    fn apply_plan(&mut self) -> Result<(), RepartitionError> {
-        if let Some(plan) = self.plan.take() {
-            admin::apply(self.tasks.topology(), &plan)?;
-        }
-        Ok(())
+    match pipeline.policy.sources {
+        Some(_) => input_topic::run(topology, pipeline, request, on_wait),
+        None => rounds::run(topology, pipeline, request, on_wait),
     }
 }
 

@@ -378,6 +378,7 @@ impl Search<'_> {
                     | StateEntry::PausedTenants
                     | StateEntry::Stage
                     | StateEntry::Placed
+                    | StateEntry::Turn(..)
                     | StateEntry::Setting(_)
                     | StateEntry::Unknown,
                 )

@@ -9,6 +9,7 @@ use crate::state::deferred::DeferredSummary;
 use crate::state::job_slots::JobSummary;
 use crate::state::loss::Lost;
 use crate::state::recovery::RecoveryInfo;
+use crate::state::repartition::Growth;
 use crate::state::tail::OrderEpoch;
 
 /// The metadata of a task's committed source offset. Text form:
@@ -46,6 +47,8 @@ pub struct CommitMark {
     pub jobs: Option<JobSummary>,
     /// Present if the blockers in the state topic are complete for this kind of order.
     pub parking: Option<Parking>,
+    /// Whether the task needs a round of repartitioning.
+    pub growth: Growth,
 }
 
 /// Which records in the tiers block their keys.
@@ -120,6 +123,11 @@ impl fmt::Display for CommitMark {
             Some(Parking::Strict) => f.write_str(" strict")?,
             None => {}
         }
+        match self.growth {
+            Growth::Settled => {}
+            Growth::Moving => f.write_str(" growing")?,
+            Growth::Unplaced => f.write_str(" unplaced")?,
+        }
         if let Some(OrderEpoch(epoch)) = self.order_epoch {
             write!(f, " order={epoch}")?;
         }
@@ -185,6 +193,10 @@ impl FromStr for CommitMark {
                 mark.has_withdrawals = true;
             } else if word == "unordered" {
                 mark.has_unordered_retries = true;
+            } else if word == "growing" {
+                mark.growth = Growth::Moving;
+            } else if word == "unplaced" {
+                mark.growth = Growth::Unplaced;
             } else if word == "parks" {
                 mark.parking = Some(Parking::Retries);
             } else if word == "strict" {

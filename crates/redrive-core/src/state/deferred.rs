@@ -16,6 +16,7 @@ use crate::state::{field, put_or_remove};
 use crate::time::Timestamp;
 
 pub use backlog::BackloggedTopics;
+pub(crate) use body::stored_record;
 pub use body::{Body, body_entry, body_key, body_position, read_body};
 pub use chunk::{Chunk, ChunkId};
 pub(crate) use entry::entry_of;
@@ -89,7 +90,11 @@ pub struct KeyDigest([u8; 6]);
 
 impl KeyDigest {
     pub fn of(key: &[u8]) -> Self {
-        let [a, b, c, d, e, f, ..] = fingerprint(Some(key)).to_be_bytes();
+        Self::of_fingerprint(fingerprint(Some(key)))
+    }
+
+    pub(crate) fn of_fingerprint(fingerprint: u64) -> Self {
+        let [a, b, c, d, e, f, ..] = fingerprint.to_be_bytes();
         // All zeros is stored for a null key.
         Self([a, b, c, d, e, f].max([0, 0, 0, 0, 0, 1]))
     }

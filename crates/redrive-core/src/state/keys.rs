@@ -15,7 +15,7 @@ use crate::state::commit_mark::ResumeState;
 use crate::state::compact::{CompactMap, Pack, Reader, Unpack, Writer};
 use crate::state::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::state::put_or_remove;
-use crate::state::repartition::Placed;
+use crate::state::repartition::{Placed, Turns};
 use crate::state::tail::Tail;
 use crate::time::Timestamp;
 
@@ -35,6 +35,8 @@ pub struct Keys {
     pub tails: BTreeMap<Vec<u8>, Tail>,
     /// How the keys were placed when the source last grew.
     pub placed: Option<Placed>,
+    /// The keys that have not reached their final task since.
+    pub turns: Turns,
     /// The task clock.
     pub clock: Duration,
     /// Whether an earlier owner had a tier that this one does not read, as during the rollout of a
@@ -98,6 +100,7 @@ impl Keys {
             stops: CompactMap::default(),
             tails: BTreeMap::new(),
             placed: None,
+            turns: Turns::default(),
             failing: FailedRetries::default(),
             clock: Duration::ZERO,
             has_unread_tier: false,
@@ -164,6 +167,7 @@ impl Keys {
             StateEntry::Clock(clock) => {
                 self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
             }
+            StateEntry::Turn(key, turn) => self.turns.set(key, turn),
             StateEntry::Placed => {
                 self.has_grown = true;
                 self.placed = value.and_then(Placed::read);

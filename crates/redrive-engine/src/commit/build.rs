@@ -564,6 +564,7 @@ fn mark_after(
         } else {
             Parking::of(&cx.policy.order)
         },
+        growth: task.growth(),
         order_epoch: task.order.tails().map(|tails| tails.epoch),
         lost: loss::lost_after(&task.control, &task.lanes, counts),
         recovery: recovery::info_after(task, counts, cx),

@@ -25,19 +25,22 @@ pub(crate) fn count_waiting(
     counts: &mut WaitCounts,
 ) {
     let mut parked: BTreeMap<&Tenant, u64> = BTreeMap::new();
-    for first in deferral
-        .parked
-        .keys()
+    let firsts = deferral.parked.keys().map(|(_, position)| position);
+    for first in firsts
+        .chain(deferral.awaiting_turn.iter().copied())
         .take(MOST_COUNTED_KEYS)
-        .filter_map(|(_, position)| deferral.stored.get(position))
+        .filter_map(|position| deferral.stored.get(position))
     {
         let line = first
             .key
             .map_or(1, |key| deferral.keys.count_from(key, first.offset));
         *parked.entry(first.tenant).or_default() += line;
     }
-    let [keys, counted] = [deferral.parked.len(), MOST_COUNTED_KEYS]
-        .map(|count| u64::try_from(count).unwrap_or(u64::MAX));
+    let [keys, counted] = [
+        deferral.parked.len() + deferral.awaiting_turn.len(),
+        MOST_COUNTED_KEYS,
+    ]
+    .map(|count| u64::try_from(count).unwrap_or(u64::MAX));
     if keys > counted {
         for records in parked.values_mut() {
             *records = records.saturating_mul(keys) / counted;

@@ -15,7 +15,7 @@ use redrive_core::state::deferred::{DeferredLoad, LoadFrom, Section};
 use redrive_core::time::Timestamp;
 
 use super::decode::{self, Admission};
-use super::{Arrival, key_queues};
+use super::{Arrival, key_queues, source_limit};
 use crate::context::Context;
 use crate::deferral::{Deferral, END, Found, LoadBudget, Loaded};
 use crate::delivery::{Disposition, ReadFrom, TaskId};
@@ -54,10 +54,11 @@ pub(super) fn check_source_record(
     };
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()
+        || source_limit::awaits_turn(task, envelope, cx)
         || matches!(admission, Admission::Deliver { .. })
             && turns.defers(&task.deferral, tenant, queues, cx);
     if !is_deferred {
-        return admission;
+        return source_limit::reject_overtaken(task, admission, cx);
     }
     Admission::Settle {
         envelope: Arc::clone(envelope),
@@ -228,14 +229,21 @@ pub(crate) fn on_loaded(
             restore_source_record(&mut record);
         }
         let is_filtered = load.filtered.binary_search(&offset).is_ok();
-        let (mut envelope, due, fate) = match decode::decode_deferred(task, record, is_filtered, cx)
-        {
+        let mut admission = decode::decode_deferred(task, record, is_filtered, cx);
+        if is_source_record {
+            admission = source_limit::reject_overtaken(task, admission, cx);
+        }
+        let (mut envelope, due, fate) = match admission {
             Admission::Deliver { envelope, due } => (envelope, due, None),
             Admission::Settle { envelope, fate } => (envelope, None, Some(fate)),
             Admission::Wait { .. } | Admission::SkipVersions { .. } => continue,
         };
         if task.deferral.is_looking_up() {
             task.deferral.add_found(offset, Found::Record(envelope));
+            continue;
+        }
+        if is_source_record && source_limit::awaits_turn(task, &envelope, cx) {
+            task.deferral.await_turn(offset);
             continue;
         }
         let is_in_doubt = if is_source_record {

@@ -20,6 +20,7 @@ use super::decode::{
     Admission, bad_control_header, check_before_delivery, dead_letter, order_key_in,
     take_inspection,
 };
+use super::source_limit;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition};
 use crate::failure;
@@ -48,6 +49,18 @@ pub(super) fn decode(
         Ok(copied) => copied,
         Err(bad) => return bad_control_header(Lane::Replay, record, replay_position, &bad, cx),
     };
+    // The command has chosen this task before the key moved.
+    let is_new = matches!(
+        kind,
+        ReplayKind::Replay | ReplayKind::Edit | ReplayKind::Import
+    );
+    if is_new
+        && task
+            .order
+            .is_elsewhere(task.partition, &envelope, cx.policy)
+    {
+        return Admission::withdrawn(envelope.into());
+    }
     let mut order = ReplayOrder::Guarded;
     let mut search = Search::Ended;
     let mut follows = None;
@@ -117,6 +130,10 @@ pub(super) fn decode(
             check_before_delivery(Lane::Replay, envelope.into(), inspection, None, cx)
         }
         ReplayKind::Replay | ReplayKind::Edit => {
+            if let Some(fate) = source_limit::fate_of_uncovered_replay(task, &envelope, cx) {
+                let envelope = envelope.into();
+                return Admission::Settle { envelope, fate };
+            }
             let admission = super::decode::first_delivery(
                 Lane::Replay,
                 envelope.into(),

@@ -1,14 +1,24 @@
 //! Keeps a source record waiting while an older record of its key may be in another task, after the
 //! source has grown. Retries continue.
+//!
+//! The whole source lane waits until the next round has seen the record. After that, only its key waits
+//! for its [turn](Turn).
 
 use std::num::NonZeroU32;
 
+use redrive_core::admission::{OVERTAKEN, is_forced};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::input;
 use redrive_core::record::position::Lane;
-use redrive_core::state::repartition::PlacementVerdict;
+use redrive_core::state::repartition::{Partitioner, Placed, PlacementVerdict, Turn};
+use redrive_core::worker::event::Dropped;
 use redrive_core::worker::read::TaskRestore;
 
+use super::decode::{self, Admission};
 use crate::context::Context;
-use crate::ordering::gap;
+use crate::delivery::Disposition;
+use crate::failure;
+use crate::ordering::{gap, tail};
 use crate::output::{Output, SourceWait};
 use crate::task::Task;
 use crate::tasks::Tasks;
@@ -43,13 +53,13 @@ pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
         return true;
     }
     let source = task.lanes.get(Lane::Source.index());
-    let next = source.and_then(|lane| lane.buffered().front());
-    let Some((check, next)) = task.source_limit.placement.as_mut().zip(next) else {
+    let next = source.and_then(|lane| Some((lane.buffered().front()?, lane.next_read)));
+    let Some((check, (next, fetched_end))) = task.source_limit.placement.as_mut().zip(next) else {
         return true;
     };
     let offset = next.record.offset;
     let key = cx.policy.order.key.placed_by(next.record.key.as_deref());
-    match check.check(task.partition, offset, key) {
+    match check.check(task.partition, offset..fetched_end, key) {
         PlacementVerdict::Read => return true,
         PlacementVerdict::LookUp => cx.outbox.push(Output::CountPartitions(TaskRestore {
             partition: task.partition,
@@ -62,11 +72,60 @@ pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
     false
 }
 
-/// During a wait, the gap clock follows the waiting records.
-pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
-    if task.source_limit.hides_records() {
-        gap::update_clock(task, cx);
+/// Whether a source record must stay deferred, because older records of its key are in another task.
+pub(super) fn awaits_turn(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
+    turn_of(task, envelope, cx).is_some_and(|turn| turn.defers(input::offset(envelope)))
+}
+
+/// Makes a source record a dead letter if another task has finished a newer one of its key.
+pub(super) fn reject_overtaken(task: &Task, admission: Admission, cx: &Context<'_>) -> Admission {
+    let is_overtaken = |envelope: &Envelope| {
+        turn_of(task, envelope, cx)
+            .is_some_and(|turn| input::offset(envelope) < turn.overtaken_before)
+    };
+    match admission {
+        Admission::Deliver { envelope, .. } if is_overtaken(&envelope) => {
+            let detail = "a newer record of its key was in another partition, and was handled first; \
+                          check the handler's data, then close its case or send it anyway";
+            let verdict = failure::permanent(OVERTAKEN);
+            decode::dead_letter(Lane::Source, envelope, verdict, detail.to_owned(), cx)
+        }
+        Admission::Deliver { .. }
+        | Admission::Wait { .. }
+        | Admission::Settle { .. }
+        | Admission::SkipVersions { .. } => admission,
     }
+}
+
+/// The fate of a replay whose key's state may be out of date here. With a custom partitioner, each task
+/// has a copy of the versions, and only one of them gets the key's later records.
+pub(super) fn fate_of_uncovered_replay(
+    task: &Task,
+    envelope: &Envelope,
+    cx: &Context<'_>,
+) -> Option<Disposition> {
+    let position = input::position(envelope);
+    let may_have_moved = |placed: Placed| {
+        placed.partitioner == Partitioner::Custom
+            && (position.partition != task.partition
+                || tail::may_have_moved(
+                    placed,
+                    task.partition,
+                    position.offset,
+                    envelope,
+                    cx.policy,
+                ))
+    };
+    let placed = task.order.store.as_deref()?.placed?;
+    (cx.policy.order.is_guarded() && !is_forced(envelope) && may_have_moved(placed))
+        .then_some(Disposition::Drop(Dropped::Overtaken))
+}
+
+/// A record without an order key has no order to keep.
+fn turn_of(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> Option<Turn> {
+    let order = &cx.policy.order;
+    let turn = task.order.store.as_deref()?.turn_of(envelope, order)?;
+    order.key_of(envelope).and(Some(turn))
 }
 
 fn report(task: &mut Task, wait: Option<SourceWait>, cx: &mut Context<'_>) {
@@ -74,6 +133,8 @@ fn report(task: &mut Task, wait: Option<SourceWait>, cx: &mut Context<'_>) {
         task.order.set_source_wait(wait);
         let partition = task.partition;
         cx.outbox.push(Output::SourceWaits { partition, wait });
+        task.commit.invalidate_mark();
+        cx.commit_queue.require(partition);
         gap::update_clock(task, cx);
     }
 }

@@ -16,10 +16,7 @@ use crate::tasks::Tasks;
 
 /// Starts or stops the gap clock. It runs only while the task can process records.
 pub(crate) fn update_clock(task: &mut Task, cx: &mut Context<'_>) {
-    // `topics grow` waits for deferred records and for those in tiers, which may wait for a gap.
-    let awaits_keys = task.source_limit.hides_records()
-        && task.deferral.stored().is_empty()
-        && !task.has_buffered_retry();
+    let awaits_keys = task.source_limit.hides_records();
     let runs = task.is_active(Lane::Held) && !*cx.is_blocked_by_breaker && !awaits_keys;
     let can_save = task.can_write_state();
     let id = task.id();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::admission::{self, BlockedBy, Candidate, Decision, Hold, contiguous};
-use redrive_core::config::policy::{First, OrderMode, Policy};
+use redrive_core::config::policy::{First, OrderKey, OrderMode, Policy};
 use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::input;
@@ -222,6 +222,14 @@ pub(crate) fn check_skip(
     let Some(store) = task.order.store.as_deref() else {
         return Err(format!("task `{partition}` does not know its keys"));
     };
+    let is_placed_by_it = policy.order.key == OrderKey::Record && policy.sources.is_none();
+    if is_placed_by_it
+        && store
+            .placed
+            .is_some_and(|placed| !store.turns.has_key(placed, partition, key))
+    {
+        return Err("its key is in another task: repeat the request".to_owned());
+    }
     let key = store.applied.hash(key);
     let (newest, follows) = store.newest(key, (Lane::Control, Offset(i64::MAX)));
     if follows.is_some_and(|at| would_block_requests(task, at)) {
@@ -368,8 +376,8 @@ fn park(
     if cx.policy.order.is_strict() {
         return settle_as(hold);
     }
-    // A held record can move with its key, and one in a tier cannot.
-    let has_room = store.source_waits || store.has_room(key, cx.policy.order.held.per_key);
+    let has_room = store.is_moving(&pending.envelope, &cx.policy.order)
+        || store.has_room(key, cx.policy.order.held.per_key);
     // In a tier, a replay would be passed by the later replays of its key. Its lane cannot pause
     // either, because the retry that the key waits for may be expedited or cancelled through it.
     let may_overflow = !has_room && pending.envelope.life.replay.is_none();
@@ -399,6 +407,7 @@ fn await_versions(
     let state = state.as_deref();
     let has_timed_out = store.held.gaps.is_expired((key, position))
         && !state.is_some_and(|state| state.gap_may_close(newest, version))
+        && store.turn_of(&pending.envelope, &cx.policy.order).is_none()
         && !may_defer_missing_version(deferral, &pending.envelope, cx.policy);
     Some(if has_timed_out {
         reject(Reason::VersionGap, describe_gap(newest, state, version))
@@ -433,9 +442,8 @@ fn hold_version(
     let is_near = store.newest_version(key).is_some_and(|newest| {
         usize::try_from(version.0.abs_diff(newest.0)).is_ok_and(|ahead| ahead <= per_key)
     });
-    // A held record can move with its key, and one in a tier cannot. No more arrive meanwhile.
     // Only the gap of a held record can time out, so other tasks never take the room for the first.
-    let has_room = store.source_waits
+    let has_room = store.is_moving(&pending.envelope, &cx.policy.order)
         || store.held.count() == 0
         || store.has_room(key, if is_near { usize::MAX } else { per_key });
     // A released record keeps its position until its fate is committed. It may be evaluated again,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::admission;
 use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::record::class::{Class, RETRY_LOST, Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
@@ -82,7 +83,9 @@ pub(crate) fn fate_of_source_record(
             verdict,
             payload: Payload::Carried,
             detail,
-        } if verdict.reason != Reason::BadHeaderName && !is_forged => {
+        } if ![Reason::BadHeaderName, admission::OVERTAKEN].contains(&verdict.reason)
+            && !is_forged =>
+        {
             Some(HeldFate::Unreadable { verdict, detail })
         }
         fate @ (HeldFate::DeadLetter { .. }

@@ -104,7 +104,7 @@ pub(crate) fn search(
 }
 
 /// Whether later records of the key may be in another partition, because the source has grown.
-fn may_have_moved(
+pub(crate) fn may_have_moved(
     placed: Placed,
     task: Partition,
     offset: Offset,
@@ -114,7 +114,8 @@ fn may_have_moved(
     if matches!(placed.reads, Reads::PlacedFrom(from) if from <= offset) {
         return false;
     }
-    let is_here = |key| placed.partitioner.explains(key, task, placed.partitions);
+    let place = |key| placed.partitioner.place(key, placed.partitions);
+    let is_here = |key| place(key) == Some(task);
     policy.sources.is_some()
         || policy.order.key == OrderKey::Record && !envelope.key.as_deref().is_some_and(is_here)
 }

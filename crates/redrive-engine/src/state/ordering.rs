@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use redrive_core::config::policy::{OrderPolicy, Policy};
+use redrive_core::config::policy::{OrderKey, OrderPolicy, Policy};
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{input, job};
-use redrive_core::record::position::Offset;
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::{EarlierBases, Keys};
 use redrive_core::time::Timestamp;
@@ -258,6 +258,32 @@ impl KeyOrder {
     /// Whether no further keys may be blocked.
     pub(crate) fn lacks_memory(&self) -> bool {
         self.store.as_ref().is_some_and(|store| store.lacks_memory)
+    }
+
+    pub(crate) fn has_turns(&self) -> bool {
+        let store = self.store.as_deref();
+        store.is_some_and(|store| !store.turns.is_empty())
+    }
+
+    /// Whether a growth of the source has given a record's key to another task than this one.
+    pub(crate) fn is_elsewhere(
+        &self,
+        task: Partition,
+        envelope: &Envelope,
+        policy: &Policy,
+    ) -> bool {
+        let by = &policy.order.key;
+        if policy.sources.is_some() || *by == OrderKey::Partition {
+            return false;
+        }
+        let (Some(store), Some(key)) =
+            (self.store.as_deref(), by.placed_by(envelope.key.as_deref()))
+        else {
+            return false;
+        };
+        store
+            .placed
+            .is_some_and(|placed| !store.turns.has_key(placed, task, key))
     }
 
     pub(crate) fn set_source_wait(&mut self, wait: Option<SourceWait>) {

@@ -19,7 +19,7 @@ use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::job_slots::StoredJobSlots;
 use redrive_core::state::last_commit::CommitEntry;
 use redrive_core::state::loss::{self, Lost};
-use redrive_core::state::repartition::{BETWEEN_ROUNDS, Barrier, Placed};
+use redrive_core::state::repartition::{Barrier, Placed, closes_task};
 use redrive_core::state::returns::StoredReturns;
 use redrive_core::state::{
     BadStateEntry, Keys, LanePosition, Pause, Setting, StateEntry, Withdrawn,
@@ -161,7 +161,7 @@ impl Entries {
             })) => drop(self.positions.remove(&lane)),
             Ok(Some(StateEntry::Pause(pause))) => self.rest.pause = pause,
             Ok(Some(StateEntry::Stage)) => {
-                self.rest.gate.is_closed = value.is_some_and(|value| value != BETWEEN_ROUNDS);
+                self.rest.gate.is_closed = value.is_some_and(closes_task);
             }
             Ok(Some(StateEntry::Placed)) => {
                 self.rest.gate.is_placed = value.is_some();
@@ -199,6 +199,7 @@ impl Entries {
                     | StateEntry::OffsetBase
                     | StateEntry::Forgotten(_)
                     | StateEntry::Tail { .. }
+                    | StateEntry::Turn(..)
                     | StateEntry::VersionPrecision
                     | StateEntry::Unknown,
                 ),

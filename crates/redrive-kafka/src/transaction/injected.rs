@@ -231,6 +231,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         has_withdrawals: false,
         has_unordered_retries: false,
         parking: None,
+        growth: Default::default(),
         order_epoch: None,
         sequence: Sequence(number),
         writer: WriterId(0xab),

@@ -244,6 +244,7 @@ fn mark(number: u64) -> CommitMark {
         has_withdrawals: false,
         has_unordered_retries: false,
         parking: None,
+        growth: Default::default(),
         order_epoch: None,
         sequence: Sequence(number),
         writer: WriterId(0xab),

@@ -300,6 +300,7 @@ pub fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'
             | StateEntry::PausedTenants
             | StateEntry::Stage
             | StateEntry::Placed
+            | StateEntry::Turn(..)
             | StateEntry::Setting(_)
             | StateEntry::Unknown,
         )

@@ -129,27 +129,6 @@ impl ScannedSource {
     }
 }
 
-/// Passes the uncommitted records of a lane to `each`.
-pub(super) fn each_waiting(
-    logs: &RangeReader,
-    lane: &str,
-    topic: &TopicName,
-    mut each: impl FnMut(Partition, Record),
-) -> Result<(), OpsError> {
-    let count = logs.partitions(topic)?.unwrap_or(0);
-    let partitions = Vec::from_iter((0..).take(count).map(Partition));
-    // Whatever leaves this lane before the read is in another one by then.
-    let progress = retry_request(|| logs.progress(lane, topic, &partitions))?;
-    let whole = logs.settled(topic, &partitions)?;
-    let unread = starting(&whole, |on| Some(progress.get(&on)?.first_uncommitted()));
-    logs.read_all(&unread, |on, record| {
-        let progress = progress.get(&on);
-        if progress.is_none_or(|progress| !progress.is_committed(record.offset)) {
-            each(on, record);
-        }
-    })
-}
-
 /// The counts as "`2` in `orders/0`, `1` in `orders/1`". `None` if there are none.
 pub(super) fn list_counts(
     topic: &TopicName,

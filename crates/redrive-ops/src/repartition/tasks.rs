@@ -4,20 +4,22 @@
 //! Otherwise each task writes it in its last transaction, since a paused task would still commit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::thread;
 
 use bytes::Bytes;
 
+use super::cases::CaseMover;
 use super::progress::Progress;
-use super::survey::Survey;
-use super::{POLL_INTERVAL, RepartitionError, RepartitionRequest, backlog};
+use super::{POLL_INTERVAL, RepartitionError, RepartitionReport, RepartitionRequest, logs};
 use crate::lag::task_list::named;
 use crate::repair;
+use redrive_core::config::sources::Placement;
+use redrive_core::operator::case::CaseId;
 use redrive_core::operator::control::{self, Command, Decision};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::repartition::{
-    Layout, Put, Reads, STAGE_KEY, Stage, StateSnapshot, opening_entries, reopening_entry,
-    return_copies,
+    Homes, KeySlice, Layout, Put, STAGE_KEY, Stage, StateSnapshot, reopening_entry, return_copies,
 };
 use redrive_kafka::admin::repartition::RepartitionWriter;
 use redrive_kafka::client::config::Isolation;
@@ -32,6 +34,11 @@ use redrive_topology::model::{Pipeline, Topology};
 /// within the transaction timeout.
 const TRANSACTION_LIMITS: (usize, usize) = (5_000, 4 << 20);
 
+/// The bytes of state entries that are in memory at a time. A larger state is read several times.
+const SLICE_BYTES: u64 = 32 << 20;
+/// The memory of an entry besides its key and value.
+const ENTRY_BYTES: u64 = 150;
+
 pub(super) struct Tasks<'a> {
     /// Has only this pipeline.
     topology: &'a Topology,
@@ -39,7 +46,10 @@ pub(super) struct Tasks<'a> {
     request: &'a RepartitionRequest,
     group: GroupInfo<'a>,
     logs: RangeReader,
+    /// Has no entries of keys.
     state: StateSnapshot,
+    /// About how much memory those would take.
+    state_bytes: u64,
     /// How far `state` has read each partition.
     read_to: BTreeMap<Partition, Offset>,
     /// The tasks that have started, or may start before their keys have moved.
@@ -53,6 +63,7 @@ pub(super) struct Tasks<'a> {
 pub(super) enum Closure {
     Closed,
     Refused(String),
+    Cancelled,
 }
 
 impl<'a> Tasks<'a> {
@@ -67,7 +78,8 @@ impl<'a> Tasks<'a> {
             request,
             group: GroupInfo::open(&topology.kafka, pipeline)?,
             logs: RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?,
-            state: StateSnapshot::default(),
+            state: StateSnapshot::of_keys(KeySlice::NONE),
+            state_bytes: 0,
             read_to: BTreeMap::new(),
             started: 0,
             has_workers: false,
@@ -113,6 +125,11 @@ impl<'a> Tasks<'a> {
                 let key = record.key.unwrap_or_default();
                 self.state
                     .take(record.partition, key, record.value, record.headers);
+                let bytes = record
+                    .value
+                    .map(|value| key.len().saturating_add(value.len()));
+                self.state_bytes +=
+                    bytes.map_or(0, |bytes| ENTRY_BYTES + u64::try_from(bytes).unwrap_or(0));
                 self.read_to.insert(record.partition, record.offset.next());
             },
         )?;
@@ -142,6 +159,9 @@ impl<'a> Tasks<'a> {
         let mut asked = BTreeSet::new();
         let mut refused = BTreeMap::new();
         loop {
+            if self.request.cancel.is_cancelled() {
+                return Ok(Closure::Cancelled);
+            }
             self.refresh()?;
             if self.state.unfinished().is_some() {
                 break;
@@ -216,8 +236,25 @@ impl<'a> Tasks<'a> {
         self.write(self.state.stages.keys().map(|task| stage(*task, moving)))
     }
 
-    pub(super) fn move_keys(&mut self, survey: &Survey) -> Result<(), RepartitionError> {
-        let layout = survey.layout;
+    /// Counts what [`Self::move_keys`] would move.
+    pub(super) fn count_moves(&self, homes: &Homes) -> Result<RepartitionReport, RepartitionError> {
+        let mut report = RepartitionReport::default();
+        self.each_slice(|state| {
+            let order = &self.pipeline.policy.order;
+            for of_key in state.plan_moves(order, homes, self.placement(), &|_| None) {
+                report.count(&of_key);
+            }
+            Ok(())
+        })?;
+        Ok(report)
+    }
+
+    /// Moves the state and the cases of the keys. The tasks stay closed until [`Self::start`].
+    pub(super) fn move_keys(
+        &mut self,
+        homes: &Homes,
+    ) -> Result<RepartitionReport, RepartitionError> {
+        let layout = homes.layout();
         if self.pipeline.policy.sources.is_some() {
             // The first writer does not know the new partitions.
             self.writer = Some(RepartitionWriter::open(
@@ -226,35 +263,72 @@ impl<'a> Tasks<'a> {
             )?);
         }
         let moving = Stage::Moving(layout.partitioner, layout.partitions);
-        let all = (0..layout.source.get().cast_signed()).map(Partition);
-        let mut puts = Vec::from_iter(all.map(|task| stage(task, moving)));
+        self.write(layout.all().map(|task| stage(task, moving)))?;
+        let mut cases = CaseMover::read(self, homes)?;
+        let mut stops = Vec::new();
+        let mut report = RepartitionReport::default();
+        self.each_slice(|state| {
+            let order = &self.pipeline.policy.order;
+            let case_home = |case: &CaseId| cases.home_of(case);
+            let moves = state.plan_moves(order, homes, self.placement(), &case_home);
+            self.write_in_batches(moves.map(|of_key| {
+                report.count(&of_key);
+                stops.extend(of_key.cases);
+                of_key.puts
+            }))
+        })?;
+        for (case, task) in stops {
+            cases.follow(case, task);
+        }
+        cases.write(self)?;
+        self.write_in_batches(return_copies(&self.state, layout.partitions).map(|put| vec![put]))?;
+        Ok(report)
+    }
+
+    /// Writes the entries that let all tasks start.
+    pub(super) fn start(&self, opening: Vec<Put>) -> Result<(), RepartitionError> {
+        self.write(opening)?;
+        self.await_own_writes()
+    }
+
+    /// The entries of each element are written in one transaction.
+    pub(super) fn write_in_batches(
+        &self,
+        groups: impl Iterator<Item = Vec<Put>>,
+    ) -> Result<(), RepartitionError> {
+        let mut puts = Vec::new();
         let mut bytes = 0;
-        let moves = survey.moves(&self.state, &self.pipeline.policy);
-        let returns = return_copies(&self.state, layout.partitions).map(|put| vec![put]);
-        for of_key in moves.map(|moved| moved.puts).chain(returns) {
-            let values = of_key.iter().flat_map(|put| &put.value);
+        for group in groups {
+            let values = group.iter().flat_map(|put| &put.value);
             bytes += values.map(Bytes::len).sum::<usize>();
-            puts.extend(of_key);
+            puts.extend(group);
             if puts.len() >= TRANSACTION_LIMITS.0 || bytes >= TRANSACTION_LIMITS.1 {
                 self.write(puts.drain(..))?;
                 bytes = 0;
             }
         }
-        self.start(puts, layout, |task| survey.reads(task))
+        self.write(puts)
     }
 
-    /// Writes `puts`, and lets all tasks start in the same transaction.
-    pub(super) fn start(
+    /// Reads the state again for each part of the keys.
+    pub(super) fn each_slice(
         &self,
-        mut puts: Vec<Put>,
-        layout: Layout,
-        reads: impl Fn(Partition) -> Reads,
+        mut each: impl FnMut(&StateSnapshot) -> Result<(), RepartitionError>,
     ) -> Result<(), RepartitionError> {
-        let policy = &self.pipeline.policy;
-        let now = (self.request.clocks)().wall;
-        puts.extend(opening_entries(&self.state, policy, layout, reads, now));
-        self.write(puts)?;
-        self.await_own_writes()
+        let log = StateLog::open(&self.topology.kafka, self.pipeline)?;
+        for slice in KeySlice::all(NonZeroU64::MIN.saturating_add(self.state_bytes / SLICE_BYTES)) {
+            let mut state = StateSnapshot::of_keys(slice);
+            log.read(|record| {
+                let key = record.key.unwrap_or_default();
+                state.take(record.partition, key, record.value, record.headers);
+            })?;
+            each(&state)?;
+        }
+        Ok(())
+    }
+
+    fn placement(&self) -> Option<Placement> {
+        Some(self.pipeline.policy.sources.as_ref()?.placement)
     }
 
     /// Sends requests. Returns the tasks that refuse theirs, each with the reason.
@@ -305,7 +379,7 @@ impl<'a> Tasks<'a> {
     fn with_unread_request(&self) -> Result<BTreeSet<Partition>, RepartitionError> {
         let mut tasks = BTreeSet::new();
         let topic = &self.pipeline.control.name;
-        backlog::each_waiting(&self.logs, "control", topic, |task, record| {
+        logs::each_waiting(&self.logs, "control", topic, |task, record| {
             if control::read(&record).1 == Ok(Command::CloseTask) {
                 tasks.insert(task);
             }

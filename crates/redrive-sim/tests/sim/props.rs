@@ -411,7 +411,7 @@ proptest! {
             paused: false,
             has_withdrawals,
             has_unordered_retries: false,
-parking: None,
+parking: None, growth: Default::default(),
 order_epoch: None,
             recovery: Default::default(),
             has_entries: false,

@@ -71,6 +71,13 @@ pub fn read_body(entry: Record) -> Option<Record> {
     })
 }
 
+/// The record key and the due time in the value of an entry. `None` for a record without a key.
+pub(crate) fn stored_record(value: &[u8]) -> Option<(Bytes, Timestamp)> {
+    let (.., held) = parse(value)?;
+    let key = Bytes::copy_from_slice(held.record_key?);
+    Some((key, UNIX_EPOCH.plus(held.due)))
+}
+
 pub(super) fn parse(value: &[u8]) -> Option<(Tenant, Option<KeyDigest>, Held<'_>)> {
     let mut rest = PartReader::of_format(value, NEW_FORMAT)?;
     let tenant = Tenant::new(rest.part()?);

@@ -103,6 +103,7 @@ impl TaskPlan {
             | StateEntry::PausedTenants
             | StateEntry::Stage
             | StateEntry::Placed
+            | StateEntry::Turn(..)
             | StateEntry::Setting(_)
             | StateEntry::Unknown => false,
         }

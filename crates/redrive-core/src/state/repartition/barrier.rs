@@ -26,8 +26,7 @@ impl Stage {
     pub fn to_bytes(self) -> Vec<u8> {
         let (kind, partitions) = match self {
             Self::Closed => (0, 0),
-            Self::Moving(Partitioner::Java, to) => (1, to.get()),
-            Self::Moving(Partitioner::Librdkafka, to) => (2, to.get()),
+            Self::Moving(by, to) => (by.code(), to.get()),
         };
         [1, kind]
             .into_iter()
@@ -39,8 +38,7 @@ impl Stage {
         let (head, to) = value.split_last_chunk()?;
         match (head, NonZeroU32::new(u32::from_be_bytes(*to))) {
             ([1, 0], None) => Some(Self::Closed),
-            ([1, 1], Some(to)) => Some(Self::Moving(Partitioner::Java, to)),
-            ([1, 2], Some(to)) => Some(Self::Moving(Partitioner::Librdkafka, to)),
+            ([1, by], Some(to)) => Some(Self::Moving(Partitioner::from_code(*by)?, to)),
             _ => None,
         }
     }

@@ -6,12 +6,14 @@
 //! 2. the source grows, and version 2 goes to partition 1;
 //! 3. task 1 handles it, and the retry overwrites it.
 //!
-//! Such a record is not where its partitioner puts it by the old count. So each of the two usual
-//! partitioners is assumed until a record contradicts it, and that record waits for a fresh count.
+//! Such a record is not where its partitioner puts it by the old count. So each of the usual
+//! partitioners is assumed until a record contradicts it, and that record waits for a fresh count. If
+//! none is left, every record with a key waits for a count that is newer than its fetch.
 
 use std::num::NonZeroU32;
+use std::ops::Range;
 
-use super::{Partitioner, Placed, Reads};
+use super::{Growth, Partitioner, Placed, Reads};
 use crate::record::position::{Offset, Partition};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,25 +23,23 @@ pub struct PlacementCheck {
     /// The source's partition count, as far as it is known.
     source: NonZeroU32,
     rule: Rule,
+    /// Whether the last round has left something undone that keeps no record waiting.
+    is_outdated: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Rule {
+    Unplaced,
     Until(Offset),
-    /// `topics grow` has named the partitioner of the records from this offset on.
+    /// The last round has named the partitioner of the records from this offset on.
     Known(Partitioner, Offset),
     Assumed {
         candidates: Vec<Partitioner>,
-        lookup: Lookup,
+        /// The records before this offset were written while the source had no more partitions.
+        verified: Offset,
+        /// What the pending lookup of the partition count can verify.
+        asked: Option<Offset>,
     },
-}
-
-/// The lookup of the partition count that the next record waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lookup {
-    None,
-    Pending,
-    Answered,
 }
 
 /// What a task does with its next source record.
@@ -60,25 +60,49 @@ impl PlacementCheck {
     /// `started` is the number of tasks that have started, or belong to the first start.
     pub fn new(started: u32, source: NonZeroU32, placed: Option<Placed>) -> Self {
         let assumed = || Rule::Assumed {
-            candidates: vec![Partitioner::Java, Partitioner::Librdkafka],
-            lookup: Lookup::None,
+            candidates: Partitioner::KNOWN.to_vec(),
+            verified: Offset(0),
+            asked: None,
         };
         let rule = placed.map_or_else(assumed, |placed| match placed.reads {
             Reads::Until(offset) => Rule::Until(offset),
-            Reads::PlacedFrom(offset) => Rule::Known(placed.partitioner, offset),
-            Reads::All => assumed(),
+            Reads::PlacedFrom(offset) if placed.partitioner != Partitioner::Custom => {
+                Rule::Known(placed.partitioner, offset)
+            }
+            Reads::PlacedFrom(_) | Reads::All => assumed(),
         });
         let tasks = NonZeroU32::new(started).max(placed.map(|placed| placed.partitions));
         Self {
             tasks: tasks.unwrap_or(source).min(source),
             source,
             rule,
+            is_outdated: placed
+                .is_some_and(|placed| !placed.has_cases || placed.partitions < source),
+        }
+    }
+
+    /// Lets the task read no source record, because its offsets have changed since the last round.
+    #[must_use]
+    pub fn unplaced(self) -> Self {
+        Self {
+            rule: Rule::Unplaced,
+            ..self
+        }
+    }
+
+    pub fn growth(&self) -> Growth {
+        if self.rule == Rule::Unplaced {
+            Growth::Unplaced
+        } else if self.is_growing() || self.is_outdated {
+            Growth::Moving
+        } else {
+            Growth::Settled
         }
     }
 
     /// Whether some keys may be in tasks that do not get their records any more.
     pub fn is_growing(&self) -> bool {
-        self.source > self.tasks || matches!(self.rule, Rule::Until(_))
+        self.source > self.tasks || matches!(self.rule, Rule::Unplaced | Rule::Until(_))
     }
 
     /// Takes a count that may be older than the next record.
@@ -89,21 +113,31 @@ impl PlacementCheck {
     /// Takes the response to [`PlacementVerdict::LookUp`].
     pub fn on_lookup(&mut self, source: NonZeroU32) {
         self.on_count(source);
-        if let Rule::Assumed { lookup, .. } = &mut self.rule
-            && *lookup == Lookup::Pending
+        if let Rule::Assumed {
+            verified, asked, ..
+        } = &mut self.rule
+            && let Some(fetched) = asked.take()
+            && self.source <= self.tasks
         {
-            *lookup = Lookup::Answered;
+            *verified = fetched;
         }
     }
 
-    pub fn check(&mut self, on: Partition, offset: Offset, key: Option<&[u8]>) -> PlacementVerdict {
+    /// Judges the first of the `fetched` records, which has this key.
+    pub fn check(
+        &mut self,
+        on: Partition,
+        fetched: Range<Offset>,
+        key: Option<&[u8]>,
+    ) -> PlacementVerdict {
+        let offset = fetched.start;
         let has_grown = self.source > self.tasks;
         let explains = |partitioner: Partitioner, count| {
             key.is_none_or(|key| partitioner.explains(key, on, count))
         };
         match &mut self.rule {
             Rule::Until(until) if offset < *until => PlacementVerdict::Read,
-            Rule::Until(_) => PlacementVerdict::Grown,
+            Rule::Unplaced | Rule::Until(_) => PlacementVerdict::Grown,
             Rule::Known(partitioner, from) => {
                 if offset < *from || explains(*partitioner, self.tasks) {
                     PlacementVerdict::Read
@@ -113,34 +147,33 @@ impl PlacementCheck {
                     PlacementVerdict::Misplaced
                 }
             }
-            Rule::Assumed { candidates, .. } if has_grown => {
-                let has_moved_here = |partitioner: &Partitioner| {
-                    !explains(*partitioner, self.tasks) && explains(*partitioner, self.source)
-                };
-                if candidates.iter().any(has_moved_here) {
-                    return PlacementVerdict::Grown;
-                }
-                candidates.retain(|partitioner| explains(*partitioner, self.tasks));
-                // With a multiple, a hash moves keys only to the new partitions.
-                if candidates.is_empty() && self.source.get() % self.tasks != 0 {
-                    return PlacementVerdict::Grown;
-                }
-                PlacementVerdict::Read
-            }
-            Rule::Assumed { candidates, lookup } => {
+            Rule::Assumed { .. } if key.is_none() => PlacementVerdict::Read,
+            Rule::Assumed {
+                candidates,
+                verified,
+                asked,
+            } => {
                 let holds = |partitioner: &Partitioner| explains(*partitioner, self.tasks);
-                match lookup {
-                    Lookup::None if candidates.iter().all(holds) => PlacementVerdict::Read,
-                    Lookup::None => {
-                        *lookup = Lookup::Pending;
-                        PlacementVerdict::LookUp
+                if offset < *verified {
+                    candidates.retain(holds);
+                    return PlacementVerdict::Read;
+                }
+                if has_grown {
+                    let has_moved_here = |partitioner: &Partitioner| {
+                        !holds(partitioner) && explains(*partitioner, self.source)
+                    };
+                    if candidates.iter().any(has_moved_here) || !candidates.iter().any(holds) {
+                        return PlacementVerdict::Grown;
                     }
-                    Lookup::Pending => PlacementVerdict::AwaitLookup,
-                    Lookup::Answered => {
-                        *lookup = Lookup::None;
-                        candidates.retain(holds);
-                        PlacementVerdict::Read
-                    }
+                    candidates.retain(holds);
+                    PlacementVerdict::Read
+                } else if !candidates.is_empty() && candidates.iter().all(holds) {
+                    PlacementVerdict::Read
+                } else if asked.is_some() {
+                    PlacementVerdict::AwaitLookup
+                } else {
+                    *asked = Some(fetched.end);
+                    PlacementVerdict::LookUp
                 }
             }
         }
@@ -169,7 +202,12 @@ mod tests {
     }
 
     fn verdict(check: &mut PlacementCheck, key: &[u8]) -> PlacementVerdict {
-        check.check(TASK, Offset(10), Some(key))
+        verdict_at(check, 10, key)
+    }
+
+    /// For a record that was fetched with one more.
+    fn verdict_at(check: &mut PlacementCheck, offset: i64, key: &[u8]) -> PlacementVerdict {
+        check.check(TASK, Offset(offset)..Offset(offset + 2), Some(key))
     }
 
     /// A task of two that has learnt that its producers use Java's partitioner.
@@ -178,12 +216,13 @@ mod tests {
         let java = key(&[
             (Partitioner::Java, 2, true),
             (Partitioner::Librdkafka, 2, false),
+            (Partitioner::Fnv1a, 2, false),
         ]);
-        assert_eq!(verdict(&mut check, &java), LookUp);
+        assert_eq!(verdict_at(&mut check, 0, &java), LookUp);
         check.on_count(count(2));
-        assert_eq!(verdict(&mut check, &java), AwaitLookup);
+        assert_eq!(verdict_at(&mut check, 0, &java), AwaitLookup);
         check.on_lookup(count(2));
-        assert_eq!(verdict(&mut check, &java), Read);
+        assert_eq!(verdict_at(&mut check, 0, &java), Read);
         assert_eq!(verdict(&mut check, &java), Read);
         check
     }
@@ -206,30 +245,31 @@ mod tests {
     }
 
     #[test]
-    fn with_an_unknown_partitioner_only_a_multiple_is_read() {
-        for (partitions, expected) in [(3, Grown), (4, Read)] {
-            let mut check = PlacementCheck::new(2, count(partitions), None);
-            let unexplained = key(&[
-                (Partitioner::Java, 2, false),
-                (Partitioner::Java, partitions, false),
-                (Partitioner::Librdkafka, 2, false),
-                (Partitioner::Librdkafka, partitions, false),
-            ]);
-            assert_eq!(verdict(&mut check, &unexplained), expected);
-        }
+    fn with_an_unknown_partitioner_each_fetch_waits_for_the_partition_count() {
+        let mut check = PlacementCheck::new(2, count(2), None);
+        let unexplained = key(&Partitioner::KNOWN.map(|by| (by, 2, false)));
+        assert_eq!(verdict_at(&mut check, 0, &unexplained), LookUp);
+        check.on_lookup(count(2));
+        assert_eq!(verdict_at(&mut check, 0, &unexplained), Read);
+        assert_eq!(verdict_at(&mut check, 1, &unexplained), Read);
+        assert_eq!(check.check(TASK, Offset(2)..Offset(4), None), Read);
+        assert_eq!(verdict_at(&mut check, 3, &unexplained), LookUp);
+        check.on_lookup(count(4));
+        assert_eq!(verdict_at(&mut check, 3, &unexplained), Grown);
     }
 
     #[test]
-    fn a_late_producer_stops_the_task_but_a_rewind_does_not() {
+    fn a_late_producer_stops_the_task_but_a_record_that_a_round_has_seen_does_not() {
         let placed = Placed {
             partitioner: Partitioner::Java,
             partitions: count(3),
             reads: Reads::PlacedFrom(Offset(10)),
             source: None,
+            has_cases: true,
         };
         let mut check = PlacementCheck::new(2, count(3), Some(placed));
         let left = key(&[(Partitioner::Java, 2, true), (Partitioner::Java, 3, false)]);
         assert_eq!(verdict(&mut check, &left), Misplaced);
-        assert_eq!(check.check(TASK, Offset(9), Some(&left)), Read);
+        assert_eq!(verdict_at(&mut check, 9, &left), Read);
     }
 }

@@ -1,9 +1,11 @@
 use super::*;
-use crate::config::policy::{Contiguous, First, Latest, OrderMode};
+use crate::config::policy::{Contiguous, First, Latest, OrderKey, OrderMode, OrderPolicy};
 use crate::record::HeaderName;
 use crate::state::guard::Version;
-use crate::state::{Blocker, Stop, TaskClock, clock_key, stop_key};
-use crate::time::Timestamp;
+use crate::state::{
+    Applied, Blocker, Blockers, GuardKey, Held, Stop, TaskClock, applied_key, blockers_key,
+    clock_key, held_key, late_value, stop_key,
+};
 
 /// Its CRC-32 is `0xcbf43926`: partition 0 of two, 2 of three.
 const KEY: &[u8] = b"123456789";
@@ -90,8 +92,10 @@ fn moved_under(order: &OrderPolicy, entries: &[Put]) -> Option<Vec<Put>> {
             put.headers.clone()
         });
     }
+    let homes = Homes::new(LAYOUT);
+    let case_home = |_: &_| Some(Partition(1));
     let plan = snapshot
-        .plan_moves(order, LAYOUT, None, BTreeMap::new())
+        .plan_moves(order, &homes, None, &case_home)
         .next()
         .unwrap();
     (!plan.is_in_conflict).then_some(plan.puts)
@@ -111,13 +115,22 @@ fn the_higher_version_wins_on_either_partition() {
 }
 
 #[test]
-fn a_stopped_key_does_not_leave_the_task_of_its_case() {
+fn a_stop_moves_with_its_key_unless_another_task_holds_records_of_it() {
     let stop = Stop {
         case: "t/0/5#1".parse().unwrap(),
         since: Timestamp::from_millis(3),
     };
     let stop_on = |on| put(on, stop_key(KEY), Some(stop.to_bytes()));
-    assert_eq!(moved(OrderKey::Record, &[stop_on(0)]), None);
+    let ended = put(0, stop_key(KEY), None);
+    assert_eq!(
+        moved(OrderKey::Record, &[stop_on(0)]),
+        Some(vec![stop_on(2), ended.clone()])
+    );
+    let in_value = OrderKey::Value("/id".parse().unwrap());
+    assert_eq!(
+        moved(in_value, &[stop_on(0)]),
+        Some(vec![stop_on(1), ended])
+    );
     assert_eq!(moved(OrderKey::Record, &[stop_on(2), held(0, 0, 0)]), None);
     assert_eq!(
         moved(OrderKey::Record, &[stop_on(2), held(2, 0, 0)]),

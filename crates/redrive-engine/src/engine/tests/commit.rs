@@ -394,6 +394,7 @@ fn the_commit_mark_resolves_an_unknown_transaction_result() {
             has_withdrawals: false,
             has_unordered_retries: false,
             parking: None,
+            growth: Default::default(),
             order_epoch: None,
             lost: None,
             recovery: Default::default(),

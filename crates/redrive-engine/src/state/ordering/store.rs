@@ -9,7 +9,7 @@ use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::job;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
-use redrive_core::state::repartition::Placed;
+use redrive_core::state::repartition::{Placed, Turn, Turns};
 use redrive_core::state::{
     DeadPredecessor, GuardKey, Keys, SourceOrder, Stop, applied_key, blockers_key, stop_key,
 };
@@ -58,6 +58,8 @@ pub(crate) struct KeyStore {
     pub(crate) counted: KeyUse,
     /// Whether the worker has reached its limit of held records, or of the memory for keys.
     pub(crate) worker_is_full: bool,
+    /// The keys that have not reached their final task since the source has grown.
+    pub(crate) turns: Turns,
     /// Whether the task reads no further source record until its keys have moved.
     pub(crate) source_waits: bool,
     /// Whether the source is paused at a limit of held records or of memory.
@@ -115,6 +117,7 @@ impl KeyStore {
             has_unread_tier,
             latest,
             placed,
+            turns,
             ..
         } = keys;
         let latest = latest.unwrap_or_default();
@@ -150,6 +153,7 @@ impl KeyStore {
             tails,
             source_index: None,
             placed,
+            turns,
             staged: HashMap::with_hasher(FixedState::with_seed(seed)),
             attempts: AttemptedVersions::new(
                 latest.attempts,
@@ -203,6 +207,16 @@ impl KeyStore {
     pub(crate) fn would_park(&self, key: KeyHash) -> bool {
         let state = self.held.get(key);
         state.is_some_and(|state| state.parks_arrivals()) || self.stops.contains(key)
+    }
+
+    /// Present while other tasks have or expect records with this one's key.
+    pub(crate) fn turn_of(&self, envelope: &Envelope, order: &OrderPolicy) -> Option<Turn> {
+        self.turns.of(order.key.placed_by(envelope.key.as_deref()))
+    }
+
+    /// Whether a record's key is about to move. Its held records can move with it, and one in a tier cannot.
+    pub(crate) fn is_moving(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
+        self.source_waits || self.turn_of(envelope, order).is_some()
     }
 
     /// Whether one more record may be held behind a key that holds at most `per_key`.

@@ -41,7 +41,7 @@ impl RestoreLoop {
         if !has_keys || policy.sources.is_some() {
             return Ok(None);
         }
-        let Some(&DescribedTopic::There { id, partitions }) = source else {
+        let Some(&DescribedTopic::There { partitions, .. }) = source else {
             return Ok(None);
         };
         let Some(count) = u32::try_from(partitions).ok().and_then(NonZeroU32::new) else {
@@ -55,7 +55,6 @@ impl RestoreLoop {
             let last = marks.last_key_value();
             started = last.map_or(started, |(task, _)| started.max(task.0.unsigned_abs() + 1));
         }
-        let placed = placed.map(|placed| placed.for_source(id));
         Ok(Some(PlacementCheck::new(started, count, placed)))
     }
 

@@ -9,6 +9,7 @@ use crate::keys::collect::{attempted_version, key_of};
 use redrive_core::config::policy::{Contiguous, First, OrderKey, OrderMode, OrderPolicy};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher, Version};
+use redrive_core::state::repartition::closes_task;
 use redrive_core::state::{BadStateEntry, Held, StateEntry};
 use redrive_kafka::operator::state_log::StateRecord;
 
@@ -233,7 +234,11 @@ impl StateVerifier {
                         place: here,
                     });
             }
-            Ok(StateEntry::Stage) => found = value.map(|_| StateProblem::Growing { place: here }),
+            Ok(StateEntry::Stage) => {
+                found = value
+                    .is_some_and(closes_task)
+                    .then_some(StateProblem::Growing { place: here })
+            }
             Ok(
                 StateEntry::Position { .. }
                 | StateEntry::Clock(_)
@@ -251,6 +256,7 @@ impl StateVerifier {
                 | StateEntry::Deferred(_)
                 | StateEntry::PausedTenants
                 | StateEntry::Placed
+                | StateEntry::Turn(..)
                 | StateEntry::Setting(_)
                 | StateEntry::Unknown,
             ) => {}
