@@ -549,6 +549,15 @@ impl WorkerLoop {
     fn on_past_log_end(&mut self, lane: &PastEnd) {
         let partition = lane.id.partition;
         if self.fetcher.position(lane.id).is_some() {
+            // The log may grow past the offset before the restore looks at it.
+            let telemetry = self.reporter.telemetry();
+            let PastEnd {
+                next,
+                end,
+                correction,
+                ..
+            } = *lane;
+            event::task::past_log_end(telemetry, partition, lane.id.lane, next, end, correction);
             return self.membership.request_restart(partition);
         }
         // The task is being restored, and the restorer keeps checking the offset.
