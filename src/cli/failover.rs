@@ -25,9 +25,12 @@ pub(super) struct FailoverArgs {
     #[command(flatten)]
     pipeline: PipelineArg,
     /// Only check whether a failover would succeed now, while the mirror runs. Writes nothing. Exit code
-    /// 0: it would, 2: it would be refused
+    /// 0: it would, 2: it would be refused, or the mirror has stalled
     #[arg(long, conflicts_with = "yes")]
     check: bool,
+    /// With --check, how far the mirror may be behind, and how long it may write nothing
+    #[arg(long, value_name = "DURATION", default_value = "15m")]
+    max_lag: String,
     /// Take source records before this time, such as `1h`, as finished and their results as mirrored
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -46,6 +49,9 @@ pub(super) struct FailoverArgs {
     /// State that the MirrorMaker 2 heartbeats on this cluster are those of another mirror
     #[arg(long)]
     ignore_heartbeats: bool,
+    /// State that you have stopped the mirror. Without its heartbeats, an idle mirror looks the same
+    #[arg(long)]
+    mirror_stopped: bool,
     /// Output format; `json` prints one object per line
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     output: OutputFormat,
@@ -71,6 +77,10 @@ pub(super) fn run(
             .and_then(|since| (since <= now).then_some(since).ok_or("it is in the future"))
             .map_err(|cause| bad("--since", cause, "pass a duration such as `1h`, or a time"))
     });
+    let duration_of = |flag: &str, text: &str| {
+        duration::read(text)
+            .map_err(|error| bad(flag, error.cause(), "pass a duration such as `10s`"))
+    };
     let requester = args.request.yes().then(|| args.request.requester());
     let request = FailoverRequest {
         since: since.transpose()?,
@@ -78,14 +88,10 @@ pub(super) fn run(
         keep_origin_ids: args.keep_origin_ids,
         accept_new_keys: args.accept_new_keys,
         ignore_heartbeats: args.ignore_heartbeats,
+        mirror_stopped: args.mirror_stopped,
         is_rehearsal: args.check,
-        quiet_for: duration::read(&args.quiet_for).map_err(|error| {
-            bad(
-                "--quiet-for",
-                error.cause(),
-                "pass a duration such as `10s`",
-            )
-        })?,
+        max_lag: duration_of("--max-lag", &args.max_lag)?,
+        quiet_for: duration_of("--quiet-for", &args.quiet_for)?,
         actor: requester.transpose()?.map(|requester| requester.0),
     };
     let mut worst = FailoverOutcome::NotNeeded;
@@ -163,7 +169,7 @@ fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) 
 }
 
 /// The effects on records that may be handled again.
-fn repeat_lines(counts: &FailoverCounts) -> [(&'static str, String); 6] {
+fn repeat_lines(counts: &FailoverCounts) -> [(&'static str, String); 7] {
     let ids = match (counts.keeps_keys, counts.ids_confirmed) {
         (false, _) => "a repeat can get a new idempotency key".to_owned(),
         (true, 0) => "a repeat should keep its idempotency key, but the mirror has no result to check that with".to_owned(),
@@ -190,6 +196,11 @@ fn repeat_lines(counts: &FailoverCounts) -> [(&'static str, String); 6] {
         "becomes a dead letter",
         "become dead letters",
     );
+    let decided = agreeing(
+        counts.decided_dead_lettered,
+        "record becomes a dead letter",
+        "records become dead letters",
+    );
     let deferred = format!(
         "at most {} looked for in the whole source",
         agreeing(counts.deferred_at_most, "record is", "records are")
@@ -204,6 +215,10 @@ fn repeat_lines(counts: &FailoverCounts) -> [(&'static str, String); 6] {
             format!("{restarted} again from the source, {dead}"),
         ),
         ("deferred", deferred),
+        (
+            "decisions",
+            format!("{decided}, because a repeat would undo an edit or a cancel"),
+        ),
     ]
 }
 

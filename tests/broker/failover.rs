@@ -1,6 +1,7 @@
 //! `redrive failover`. A test replaces its topics and offsets with the copies that a mirror would
 //! make: with other topic ids and offsets, and with the old offset metadata.
 
+mod decisions;
 mod mirrors;
 mod procedures;
 mod soak;
@@ -276,7 +277,10 @@ impl Scene {
         } else {
             "--quiet-for=1ms"
         };
-        let (code, text) = self.command(&format!("failover --output=json {quiet} {flags}"), None);
+        let (code, text) = self.command(
+            &format!("failover --output=json --mirror-stopped {quiet} {flags}"),
+            None,
+        );
         let report: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(report["outcome"], outcome, "{report}");
         let codes = [
@@ -467,7 +471,10 @@ mod further {
     #[test]
     fn a_failover_that_is_killed_can_be_repeated_and_is_audited_once() {
         let scene = mirrored(&content_draft());
-        let killed = scene.command("failover --quiet-for=1ms --yes", Some("before-commit=kill"));
+        let killed = scene.command(
+            "failover --mirror-stopped --quiet-for=1ms --yes",
+            Some("before-commit=kill"),
+        );
         assert_eq!(killed.0, None);
         assert_eq!(scene.failover("", "dry-run")["repeats_at_most"], 3);
         assert_eq!(scene.failover("--yes", "done")["new_keys_at_most"], 0);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{
-    Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt, State, Step,
+    Case, CaseChangeInfo, CaseId, CaseIndex, EDIT_NOTE, Holder, Receipt, State, Step,
 };
 use redrive_core::operator::control::Trace;
 use redrive_core::operator::wording::Wording;
@@ -189,7 +189,7 @@ impl CaseWriter<'_> {
                 .next(state, holder, self.now);
             let notes = [
                 (is_first && replay.errand == Some(ReplayKind::Edit))
-                    .then(|| format!("with the value of `{copy}`")),
+                    .then(|| format!("{EDIT_NOTE} `{copy}`")),
                 (is_first && replay.is_forced).then(|| "forced past the guard".to_owned()),
                 (!detail.is_empty()).then(|| detail.clone()),
             ];

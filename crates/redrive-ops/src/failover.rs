@@ -26,13 +26,19 @@ use redrive_kafka::client::error::OpsError;
 
 use changes::Changes;
 use copier::Copier;
+use cuts::Cuts;
+use decisions::Decisions;
 use mirror::Mirror;
 
 mod changes;
 mod copier;
 mod copies;
 mod cuts;
+mod decisions;
+mod history;
 mod ids;
+mod imports;
+mod liveness;
 mod mirror;
 mod refusals;
 mod results;
@@ -53,8 +59,12 @@ pub struct FailoverRequest {
     pub quiet_for: Duration,
     /// The cluster's heartbeats are those of another mirror.
     pub ignore_heartbeats: bool,
+    /// The operator has checked that the mirror is stopped.
+    pub mirror_stopped: bool,
     /// Only say whether a failover would succeed. The mirror and the workers may run.
     pub is_rehearsal: bool,
+    /// How far the mirror of a rehearsal may be behind.
+    pub max_lag: Duration,
     /// `None` for a dry run.
     pub actor: Option<Actor>,
 }
@@ -120,6 +130,9 @@ pub struct FailoverCounts {
     pub waiting_restarted: usize,
     /// Those that the source lacks, and replays without a result. They become dead letters.
     pub waiting_dead_lettered: usize,
+    /// The records that become dead letters because a repeat would undo an edit, a cancel or the end of a
+    /// backlog.
+    pub decided_dead_lettered: usize,
     /// The deferred records that were stored as offsets. They are read again if the source has them.
     pub deferred_at_most: u64,
     /// The keys that have an applied version afterwards.
@@ -162,17 +175,7 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
         return Ok(report);
     }
     check_topics(&topics, &mut report);
-    if mirror
-        .source()
-        .iter()
-        .all(|log| mirror.committed(log.partition).is_none())
-    {
-        report.warnings.push(format!(
-            "no offsets of group `{}` were mirrored, so more records are handled again\n\
-             hint: in MirrorMaker 2, check `groups`, `sync.group.offsets.enabled` and `refresh.groups.interval.seconds`",
-            pipeline.group
-        ));
-    }
+    report.warnings.extend(mirror.without_offsets());
     report
         .refusals
         .extend(refusals::before_plan(&mirror, request));
@@ -190,24 +193,36 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
         mirror = Mirror::read(client, &group, &topics, request)?;
     }
     let started = client.monotonic();
+    let mut cuts = Cuts::default();
     if request.since.is_none() {
-        mirror.set_cuts(cuts::read(&mirror)?)?;
+        cuts = cuts::read(&mirror)?;
+        mirror.set_cuts(cuts.by_task)?;
     }
-    report.refusals.extend(refusals::without_cut(&mirror));
-    if !report.refusals.is_empty() {
+    if request.is_rehearsal {
+        report.refusals = liveness::stalls(&mirror, &cuts.gaps, request.max_lag)?;
+    }
+    if let Some(refusal) = refusals::without_cut(&mirror) {
+        report.refusals.push(refusal);
         return refuse(client, request, report);
     }
     report.warnings.extend(mirror.widening());
-    let mut copier = Copier::plan(&mirror, &group, request, &mut report)?;
-    let missing = copier.as_mut().map(Copier::take_missing);
-    let missing = missing.unwrap_or_default();
-    let changes = Changes::plan(&mirror, &group, &topics, request, missing, &mut report)?;
+    let decisions = Decisions::read(&mirror)?;
+    let mut copier = Copier::plan(&mirror, &group, &decisions, request, &mut report)?;
+    let cluster = (&group, &topics);
+    let changes = Changes::plan(
+        &mirror,
+        cluster,
+        request,
+        &decisions,
+        copier.as_mut(),
+        &mut report,
+    )?;
     if !request.is_rehearsal {
         let waited = client.monotonic().since(started);
         thread::sleep(request.quiet_for.saturating_sub(waited));
-        let changed = copier.as_ref().map(Copier::changed_topic).transpose()?;
-        let changed = mirror.changed_topic(&group, request)?.or(changed.flatten());
-        report.refusals.extend(changed.map(refusals::still_written));
+        report
+            .refusals
+            .extend(still_running(&mirror, &group, copier.as_ref(), request)?);
         report.refusals.extend(refusals::members(client)?);
     }
     advise(request, &mut report);
@@ -239,6 +254,21 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
     })?;
     report.outcome = FailoverOutcome::Done;
     Ok(report)
+}
+
+/// The refusal of a mirror that is not known to have stopped.
+fn still_running(
+    mirror: &Mirror<'_>,
+    group: &FailoverClient<'_>,
+    copier: Option<&Copier<'_>>,
+    request: &FailoverRequest,
+) -> Result<Option<String>, OpsError> {
+    let copied = copier.map(Copier::changed_topic).transpose()?;
+    if let Some(topic) = mirror.changed_topic(group, request)?.or(copied.flatten()) {
+        return Ok(Some(refusals::still_written(mirror, topic)));
+    }
+    let has_stopped = request.mirror_stopped || liveness::has_heartbeats(mirror, request)?;
+    Ok((!has_stopped).then(|| liveness::UNCONFIRMED.to_owned()))
 }
 
 fn check_topics(topics: &TopicPlan, report: &mut FailoverReport) {
@@ -341,6 +371,7 @@ fn action<'a>(actor: &'a Actor, request: &FailoverRequest) -> AuditAction<'a> {
         request.keep_origin_ids.then_some(" --keep-origin-ids"),
         request.accept_new_keys.then_some(" --accept-new-keys"),
         request.ignore_heartbeats.then_some(" --ignore-heartbeats"),
+        request.mirror_stopped.then_some(" --mirror-stopped"),
     ];
     AuditAction::without_filter(
         actor,

@@ -1,4 +1,4 @@
-//! Mirrors that rename topics or add headers, that continue after a drill, or that producers write to.
+//! Mirrors that rename topics or add headers, that continue after a drill or stall, or that producers write to.
 
 use std::thread;
 
@@ -34,6 +34,25 @@ fn a_mirror_that_continues_after_a_drill_is_recognised() {
     scene.failover("--since=1h --yes", "done");
     scene.work();
     assert_repeated_with_its_key(&handler, "a 2");
+}
+
+#[test]
+fn a_rehearsal_fails_if_the_mirror_copies_records_but_no_offsets() {
+    let scene = Scene::new(&content_draft());
+    scene.send(&["a 1"]);
+    scene.work();
+    let at_stall = scene.originals();
+    scene.send(&["a 2"]);
+    scene.work();
+    let mut at_check = scene.originals();
+    scene.recreate(&at_check);
+    for (original, earlier) in at_check.iter_mut().zip(at_stall) {
+        original.committed = earlier.committed;
+        scene.copy(original, 0..original.records.len());
+    }
+
+    scene.failover("--check --max-lag=1d", "ready");
+    scene.assert_refused("--check --max-lag=1ms", "has not copied the offsets");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use super::{SHIFT, Scene, content_draft, draft, records, write};
+use super::{SHIFT, Scene, content_draft, draft, records, write, write_to};
 use crate::fixture::{TestPipeline, runtime};
 use crate::handler::now;
 use crate::process::eventually;
@@ -16,11 +16,12 @@ use crate::server::{RecordedRequest, Server, answer};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
-/// Rejects a value that starts with `bad` unless an operator sends it again, and echoes the others.
+/// Rejects a value that starts with `bad` unless an operator sends it again, and always one that starts
+/// with `worse`. Echoes the others.
 pub(super) fn handler() -> Server {
     runtime().block_on(Server::start(|call: RecordedRequest| {
         let is_bad = call.body.starts_with(b"bad") && call.header("redrive-replay-id").is_none();
-        ready(match is_bad {
+        ready(match is_bad || call.body.starts_with(b"worse") {
             true => answer(422, &[], b""),
             false => answer(200, &[], &call.body),
         })
@@ -55,7 +56,7 @@ fn lines(scene: &Scene, line: &str) -> Vec<Value> {
 }
 
 /// Runs a replay or a resend beside a worker, and returns the number of records that it has sent.
-fn sent_by(scene: &Scene, line: &str) -> u64 {
+pub(super) fn sent_by(scene: &Scene, line: &str) -> u64 {
     let process = scene.test.run(0);
     let report = lines(scene, &format!("{line} --ticket=OPS-1 --yes")).remove(0);
     assert_eq!(process.end().code(), Some(0));
@@ -152,14 +153,30 @@ fn origin_ids_are_kept_for_the_catch_up_and_then_replaced() {
 }
 
 #[test]
-fn heartbeats_prevent_a_failover_unless_they_are_ignored() {
+fn only_heartbeats_tell_an_idle_mirror_from_a_stopped_one() {
     // On the shared broker, the heartbeats would prevent the failovers of other tests.
     let kafka = Kafka::start().leak();
     let handler = handler();
     let test = TestPipeline::on(kafka, &content_draft().http(&handler.url));
     let scene = Scene { test };
-    scene.test.produce([("a", "a 1")]);
+    write_to(
+        kafka,
+        scene.test.source(),
+        &records(&["a 1"], now() - 7_200_000),
+    );
+    let check = "--check --since=1h --max-lag=1h";
+    let dry_run = || scene.command("failover --since=1h --quiet-for=1ms", None);
+    scene.assert_refused(check, "no heartbeat");
+    let (code, printed) = dry_run();
+    assert!(
+        code == Some(2) && printed.contains("cannot tell"),
+        "{printed}"
+    );
+
     kafka.create("heartbeats", 1, &[]);
+    kafka.produce("heartbeats", None, &[(None, Some(b"beat"))]);
+    scene.failover(check, "ready");
+    assert_eq!(dry_run().0, Some(1));
 
     let flags = "--since=1h --quiet-for=3s --yes";
     thread::scope(|scope| {

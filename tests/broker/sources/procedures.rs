@@ -182,7 +182,7 @@ fn mirror(scene: &mut Scene, prefix: &str, keep: impl Fn(&str, i32, usize) -> us
 
 #[track_caller]
 fn fail_over(scene: &Scene, flags: &str, outcome: &str) -> Value {
-    let line = format!("failover --output=json --quiet-for=1ms --yes {flags}");
+    let line = format!("failover --output=json --mirror-stopped --quiet-for=1ms --yes {flags}");
     let report: Value = serde_json::from_str(&scene.command(&line).1).unwrap();
     assert_eq!(report["outcome"], outcome, "{report}");
     report
@@ -224,6 +224,31 @@ fn a_failover_copies_only_what_a_lagging_input_partition_lacks() {
             "{order}"
         );
     }
+}
+
+#[test]
+fn a_failover_does_not_copy_a_record_again_whose_case_is_closed() {
+    let mut scene = scene_with(1, "guard = 'none'");
+    scene
+        .test
+        .change(|draft| draft.fail("bad", None, "permanent"));
+    send_revision(&scene, 1);
+    work_until(&scene, 1);
+    let process = scene.test.run(0);
+    scene.send("a", &[("bad", "{}")]);
+    eventually("the record fails", || scene.test.dead_letters().len() == 1);
+    let (code, printed) = scene.command("dlq close --all --as wont-fix --note test --yes");
+    assert_eq!(code, Some(0), "{printed}");
+    assert_eq!(process.end().code(), Some(0));
+    let input = scene.test.source().to_owned();
+    mirror(&mut scene, "", |topic, _, all| {
+        all - usize::from(topic == input)
+    });
+
+    assert_eq!(fail_over(&scene, "", "done")["repeats_at_most"], 0);
+    send_revision(&scene, 2);
+    work_until(&scene, 2);
+    assert_eq!(scene.test.kafka.read_stable(&input).len(), 2 * 2 * KEYS);
 }
 
 #[test]

@@ -17,7 +17,7 @@ mod entry;
 mod index;
 
 pub use change::Change;
-pub use entry::{CaseChangeInfo, Receipt, Step};
+pub use entry::{CaseChangeInfo, EDIT_NOTE, Receipt, Step};
 pub use index::{CaseIndex, Count, Tally};
 
 pub use crate::record::case_id::CaseId;

@@ -3,6 +3,9 @@
 //! A record is finished if it is before the [cut](crate::state::write_log::Cut) of its task, or has a
 //! dead letter. Any other is handled again, and so are the later successes of its key. The rest become
 //! [finished offsets](FinishedOffsets). The applied versions are then made to agree.
+//!
+//! No repeat undoes what an operator has decided: a corrected record and a skipped version are never
+//! read again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,6 +19,9 @@ use crate::state::guard::{SourcePosition, Version};
 use crate::state::{Applied, StoredAttempts};
 use crate::time::Timestamp;
 
+pub use skips::Skips;
+
+mod skips;
 mod writes;
 
 /// How far the clocks of producers and workers may differ.
@@ -32,8 +38,10 @@ pub enum Proof {
     Finished,
     /// The filter excludes it.
     Filtered,
-    /// It has a dead letter.
+    /// It has a dead letter, or gets one in place of a repeat.
     Failed,
+    /// It has succeeded with the value of an edit, so its own value must not be sent.
+    Corrected,
 }
 
 /// A record of the mirror's source.
@@ -63,6 +71,8 @@ pub struct MirroredTask<'a> {
     pub applied: BTreeMap<&'a [u8], Applied<'a>>,
     /// The values of the mirrored attempts entries, by order key.
     pub attempts: BTreeMap<&'a [u8], &'a [u8]>,
+    /// The skipped versions, by order key.
+    pub skips: BTreeMap<&'a [u8], &'a Skips>,
     /// When the last mirrored checkpoint was written.
     pub checkpointed_at: Option<Timestamp>,
     /// The operator has stated that the mirror has everything before this time.
@@ -78,12 +88,17 @@ pub struct TaskPlan {
     pub repeats: BTreeSet<Offset>,
     /// Their order keys.
     pub repeated_keys: BTreeSet<Bytes>,
+    /// The corrected records that would have to follow repeats of their keys. Each needs a dead letter
+    /// with its corrected value.
+    pub displaced: BTreeSet<Offset>,
     /// The new value of each key's [`Applied`] entry. `None` deletes it.
     pub applied: BTreeMap<Bytes, Option<Bytes>>,
     /// The new value of each attempts entry that stays and has a floor.
     pub attempts: BTreeMap<Bytes, Bytes>,
     /// The number of keys whose mirrored version is lowered or deleted.
     pub lowered: usize,
+    /// The number of those that start again before a skip, and so need that skip again.
+    pub skips_undone: usize,
 }
 
 /// The records of one key, and its mirrored version.
@@ -91,20 +106,32 @@ struct KeyHistory<'a> {
     order: &'a OrderPolicy,
     records: Vec<&'a MirroredRecord>,
     stored: Option<Applied<'a>>,
+    skips: Option<&'a Skips>,
 }
 
 impl MirroredTask<'_> {
     /// `resume` is `None` if no record is read again.
     pub fn plan(mut self, order: &OrderPolicy, now: Timestamp) -> TaskPlan {
-        let plan = self.plan_all(order, now);
-        let Some(limit) = plan.finished.ranges().get(MOST_RANGES) else {
-            return plan;
-        };
-        let beyond = self.records.iter_mut();
-        for record in beyond.filter(|record| record.offset >= limit.start) {
-            record.proof = Proof::Missing;
+        let mut plan = self.plan_all(order, now);
+        // A record with a dead letter is repeated only if those alone need too many ranges.
+        for strongest in [Proof::Filtered, Proof::Failed, Proof::Corrected] {
+            let ranges = plan.finished.ranges();
+            let spared = self
+                .records
+                .iter()
+                .filter(|record| record.proof > strongest);
+            let room = MOST_RANGES.saturating_sub(spared.count());
+            let Some(limit) = ranges.get(MOST_RANGES).and(ranges.get(room)) else {
+                break;
+            };
+            for record in &mut self.records {
+                if record.offset >= limit.start && record.proof <= strongest {
+                    record.proof = Proof::Missing;
+                }
+            }
+            plan = self.plan_all(order, now);
         }
-        self.plan_all(order, now)
+        plan
     }
 
     fn plan_all(&self, order: &OrderPolicy, now: Timestamp) -> TaskPlan {
@@ -137,6 +164,7 @@ impl MirroredTask<'_> {
                 order,
                 records,
                 stored,
+                skips: self.skips.get(key).copied(),
             };
             let before = stored.filter(|stored| Some(stored.at) < oldest);
             let unproven = history.unproven(before);
@@ -156,12 +184,21 @@ impl MirroredTask<'_> {
                 plan.lowered += usize::from(
                     entry.map(|entry| entry.version) < stored.map(|stored| stored.version),
                 );
+                let skip = |entry: Option<Applied<'_>>| entry?.skipped_from;
+                plan.skips_undone += usize::from(skip(stored).is_some() && skip(entry).is_none());
                 if entry != stored {
                     let value = entry.map(|entry| entry.to_bytes());
                     plan.applied.insert(Bytes::copy_from_slice(key), value);
                 }
             }
-            plan.repeats.extend(repeats);
+            let records = history.records.iter();
+            for record in records.filter(|record| repeats.contains(&record.offset)) {
+                if record.proof == Proof::Corrected {
+                    plan.displaced.insert(record.offset);
+                } else {
+                    plan.repeats.insert(record.offset);
+                }
+            }
         }
         let ends = plan.repeats.iter().skip(1).chain([&self.log.to]);
         let between = plan.repeats.iter().zip(ends);
@@ -179,10 +216,16 @@ impl<'a> KeyHistory<'a> {
     /// Whether the record's version was applied, if the record is finished.
     fn has_succeeded(&self, record: &MirroredRecord) -> bool {
         match record.proof {
-            Proof::Finished => true,
+            _ if self.is_skipped(record) => false,
+            Proof::Finished | Proof::Corrected => true,
             Proof::Filtered => self.is_contiguous(),
             Proof::Missing | Proof::Failed => false,
         }
+    }
+
+    fn is_skipped(&self, record: &MirroredRecord) -> bool {
+        let known = self.skips.zip(record.version);
+        known.is_some_and(|(skips, version)| skips.contains(version))
     }
 
     fn first_version(&self) -> Option<Version> {
@@ -203,7 +246,7 @@ impl<'a> KeyHistory<'a> {
         let finished = || {
             self.records
                 .iter()
-                .filter(|record| record.proof == Proof::Finished)
+                .filter(|record| matches!(record.proof, Proof::Finished | Proof::Corrected))
         };
         let highest = finished().filter_map(|record| record.version).max();
         let last = finished().map(|record| record.offset).max();
@@ -237,7 +280,8 @@ impl<'a> KeyHistory<'a> {
                 // It must pass the guard to count, and may have been held.
                 || record.proof == Proof::Filtered && self.is_contiguous() && version > reached;
             if lacks_result {
-                let is_explained = is_dropped || overtakes && is_overtaken;
+                let is_explained =
+                    is_dropped || self.is_skipped(record) || overtakes && is_overtaken;
                 if !is_explained {
                     unproven.push(record);
                 }
@@ -297,7 +341,8 @@ impl<'a> KeyHistory<'a> {
         found.map(|record| record.offset)
     }
 
-    /// The highest version that suppresses no record without a result.
+    /// The highest version that suppresses no record without a result. It includes the skipped versions
+    /// that follow it.
     fn applied_version(
         &self,
         unproven: &[&MirroredRecord],
@@ -322,7 +367,11 @@ impl<'a> KeyHistory<'a> {
         if self.first_unversioned(unproven).is_some() {
             return proven;
         }
-        proven.max(kept)
+        let version = proven.max(kept);
+        let start = self.stored.and_then(|stored| stored.skipped_from);
+        let next = version.and_then(Version::next).max(start);
+        let skipped = self.skips.zip(next);
+        version.max(skipped.and_then(|(skips, next)| skips.end_from(next)))
     }
 
     /// The attempts entry with its floor at an offset of the mirror. That is 0 if its record was not read.

@@ -281,6 +281,11 @@ impl WriteLog {
         writes.missing_from(reached.unwrap_or(EARLIEST))
     }
 
+    /// The time of the last write to a partition, if the log names one.
+    fn last_write(&self, to: Destination) -> Option<Timestamp> {
+        Some(self.partitions.get(&to)?.last.0)
+    }
+
     /// `reached` returns the time before which a mirror has all writes to a partition. `own` are the
     /// task's partitions of redrive's topics, and `outputs` all partitions of the output topics.
     /// Returns `None` if the mirror may lack a write from before the log began.

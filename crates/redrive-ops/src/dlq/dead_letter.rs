@@ -261,7 +261,7 @@ pub(super) fn http_status(detail: &str) -> Option<&str> {
 }
 
 /// The headers that identify a source record.
-pub(super) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
+pub(crate) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
     [
         header(name::ORIGIN_TOPIC, &origin.topic),
         header(name::ORIGIN_PARTITION, origin.partition),

@@ -20,6 +20,9 @@ use redrive_core::time::Timestamp;
 /// The reason of a waiting copy that a failover has turned into a dead letter.
 pub(crate) const FAILOVER_REASON: &str = "failover";
 
+/// Starts the replay id of a failover's imports, which can also have other reasons.
+pub(crate) const FAILOVER_REPLAY: &str = "failover-";
+
 /// The last failover of a pipeline.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LastFailover<'a> {
@@ -81,7 +84,10 @@ impl<'a> LastFailover<'a> {
     /// Whether the origin is known to be of this cluster. A failed replay and a dead letter that the
     /// failover has caused are new cases that can have an old origin.
     pub(crate) fn trusts_origin(self, letter: &DeadLetter) -> bool {
-        !self.follows(&letter.id) && letter.replays() == 0 && letter.reason() != FAILOVER_REASON
+        let replay = letter.text(&name::REPLAY_ID);
+        let is_caused = letter.reason() == FAILOVER_REASON
+            || replay.is_some_and(|id| id.starts_with(FAILOVER_REPLAY));
+        !self.follows(&letter.id) && letter.replays() == 0 && !is_caused
     }
 
     /// The fingerprint of the source record of a copy. `None` if the copy does not show it.

@@ -5,12 +5,16 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 
+use super::copier::Copier;
+use super::decisions::{Decisions, StandIns};
 use super::ids::{IdCheck, StoredIds};
+use super::imports::{Cause, Import};
 use super::mirror::Mirror;
 use super::results::{Results, replay_of};
-use super::source::{self, SourcePartition, SourceRecord, Waiting};
+use super::source::{self, Decided, SourcePartition, SourceRecord, Waiting};
 use super::strict::{self, Repeats, StoppingLetters, Stops};
 use super::{FailoverCounts, FailoverReport, FailoverRequest, TaskReport, copies, cuts};
+use crate::dlq::dead_letter::{DeadLetter, origin_headers};
 use crate::error::DlqError;
 use crate::record::{parsed, record};
 use redrive_core::config::policy::Policy;
@@ -18,7 +22,7 @@ use redrive_core::operator::case::{CaseFloor, CaseId};
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{
-    InitialPartitionCount, Offset, Partition, TopicId, TopicName,
+    InitialPartitionCount, Offset, OffsetRange, Partition, TopicId, TopicName,
 };
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::failover::{CLOCK_SKEW, MirroredTask, Proof, TaskPlan};
@@ -27,7 +31,7 @@ use redrive_core::state::write_log::WriteLog;
 use redrive_core::state::{
     LanePosition, PositionAccuracy, StateEntry, base_on_mirror, position_key, stop_key,
 };
-use redrive_core::text::count::agreeing;
+use redrive_core::text::count::{agreeing, counted};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::admin::plan::TopicPlan;
@@ -37,13 +41,16 @@ use redrive_kafka::operator::producer::OutgoingRecord;
 /// The last write of each state entry of a task. `None` deletes it.
 type Entries = BTreeMap<Bytes, Option<Bytes>>;
 
+/// Copies of records, each with its task.
+type Copies = Vec<(Partition, Record)>;
+
 /// The records and the group offsets of the transaction.
 type Writes<'a> = (Vec<OutgoingRecord<'a>>, BTreeMap<TopicName, TopicOffsets>);
 
 pub(super) struct Changes {
     plans: BTreeMap<Partition, TaskPlan>,
     /// The copies that become dead letters.
-    orphans: Vec<(Partition, Record)>,
+    imports: Vec<Import>,
     /// Those that are held instead, by task.
     held: BTreeMap<Partition, Vec<Record>>,
     stops: Stops,
@@ -115,16 +122,27 @@ impl RepeatKeys {
     const fn keeps(&self, is_portable: bool) -> bool {
         self.keeps_portable && (is_portable || self.keeps_origins)
     }
+
+    /// Whether these records keep their keys, and so would future ones.
+    fn keeps_all<'a>(
+        &self,
+        policy: &Policy,
+        mut records: impl Iterator<Item = &'a SourceRecord>,
+    ) -> bool {
+        let identity = &policy.identity;
+        let has_own_ids = identity.event_id.is_some() || identity.operation_id.is_some();
+        self.keeps(has_own_ids || policy.default_id.is_content())
+            && records.all(|source_record| self.keeps(source_record.has_portable_key))
+    }
 }
 
 impl Changes {
-    /// `missing` has the records that will be added to each partition of an input topic.
     pub(super) fn plan(
         mirror: &Mirror<'_>,
-        group: &FailoverClient<'_>,
-        topics: &TopicPlan,
+        (group, topics): (&FailoverClient<'_>, &TopicPlan),
         request: &FailoverRequest,
-        mut missing: BTreeMap<Partition, Vec<SourceRecord>>,
+        decisions: &Decisions,
+        mut copier: Option<&mut Copier<'_>>,
         report: &mut FailoverReport,
     ) -> Result<Self, DlqError> {
         let since = mirror.since;
@@ -143,29 +161,31 @@ impl Changes {
             .map(|source_record| source_record.record.timestamp);
         let from = since.map(|since| times.fold(since, Timestamp::min).minus(CLOCK_SKEW));
         let mut results = Results::read(mirror, from, &mut ids, &mut report.counts)?;
-        stopping.keep_unresolved(&results);
+        stopping.keep_unresolved(&results, decisions, policy);
         let letters = stopping.letters();
         let stopped = letters.filter_map(|(_, letter)| copies::content_of(policy, letter));
         let stopped = BTreeSet::from_iter(stopped);
+        let missing = copier.as_deref_mut().map(Copier::take_missing);
+        let mut missing = missing.unwrap_or_default();
+        let mut decided = BTreeMap::new();
         for (partition, task) in &mut tasks {
-            task.prove(&results, &waiting, &stopped);
-            // They are handled whatever their results are, so the guard must let them pass.
             task.records
                 .extend(missing.remove(partition).into_iter().flatten());
+            decided.insert(
+                *partition,
+                task.prove((&results, decisions), &waiting, &stopped),
+            );
         }
         let records = || tasks.values().flat_map(|task| &task.records);
         let ids = ids.check(mirror, (group, topics), records());
         let keys = RepeatKeys::of(mirror, request, &ids);
         report_ids(request, &ids, report);
-        let identity = &policy.identity;
-        let has_own_ids = identity.event_id.is_some() || identity.operation_id.is_some();
-        report.counts.keeps_keys = keys.keeps(has_own_ids || policy.default_id.is_content())
-            && records().all(|source_record| keys.keeps(source_record.has_portable_key));
+        report.counts.keeps_keys = keys.keeps_all(policy, records());
 
         let floor = CaseFloor::at(now);
         let mut changes = Self {
             plans: BTreeMap::new(),
-            orphans: Vec::new(),
+            imports: leave_out(mirror, &decided, copier)?,
             held: BTreeMap::new(),
             stops: Stops::default(),
 
@@ -207,36 +227,66 @@ impl Changes {
             .warnings
             .extend(changes.stops.released.iter().map(released_warning));
         let orphans = find_orphans(mirror, &in_source, &results)?;
-        changes.add_orphans(policy, orphans, results, &repeats, &mut report.counts);
-        report.counts.waiting_dead_lettered = changes.orphans.len();
+        let mut stand_ins = stand_ins(&decided, &changes.plans);
+        let orphans = undecided(policy, orphans, decisions, &mut stand_ins);
+        let lost = results.lost_letters.into_values().collect();
+        let lost = undecided(policy, lost, decisions, &mut stand_ins);
+        changes.imports.extend(stand_ins.into_imports());
+        report.counts.decided_dead_lettered = changes.imports.len();
+        changes.add_orphans(policy, (orphans, lost), &repeats, &mut report.counts);
+        report.warnings.extend(decisions.warnings());
+        report.warnings.extend(changes.undone_decisions(mirror));
         count_requests(mirror, &mut report.counts);
         Ok(changes)
     }
 
-    /// Holds each orphan if its key allows that, and otherwise makes it a dead letter.
+    /// Holds each orphan if its key allows that, and otherwise makes it a dead letter. `lost` has the
+    /// dead letters of the replays without a result, which are needed if those have left no copy.
     fn add_orphans(
         &mut self,
         policy: &Policy,
-        orphans: Vec<(Partition, Record)>,
-        mut results: Results,
+        (orphans, mut lost): (Copies, Copies),
         repeats: &Repeats,
         counts: &mut FailoverCounts,
     ) {
-        // A replay that has left no copy either is recovered from its dead letter.
-        for (_, copy) in &orphans {
-            if let Some(case) = parsed::<CaseId>(copy, &name::CASE) {
-                results.lost_letters.remove(&case);
-            }
-        }
-        self.orphans.extend(results.lost_letters.into_values());
+        let case_of = |copy: &Record| parsed::<CaseId>(copy, &name::CASE);
+        let copied = BTreeSet::from_iter(orphans.iter().filter_map(|(_, copy)| case_of(copy)));
+        lost.retain(|(_, letter)| case_of(letter).is_none_or(|case| !copied.contains(&case)));
         for (task, copy) in orphans {
             if strict::can_hold(task, &copy, repeats, policy) {
                 counts.waiting_restarted += 1;
                 self.held.entry(task).or_default().push(copy);
             } else {
-                self.orphans.push((task, copy));
+                lost.push((task, copy));
             }
         }
+        counts.waiting_dead_lettered = lost.len();
+        let cause = Cause::Waiting;
+        let imports = lost.into_iter();
+        self.imports
+            .extend(imports.map(|(task, copy)| Import { task, copy, cause }));
+    }
+
+    /// The warnings about the requests that operators must repeat.
+    fn undone_decisions(&self, mirror: &Mirror<'_>) -> impl Iterator<Item = String> {
+        let skips: usize = self.plans.values().map(|plan| plan.skips_undone).sum();
+        let entries = self.plans.keys().flat_map(|task| mirror.entries(*task));
+        let backlogs = entries.filter(|(entry, _)| {
+            matches!(entry, StateEntry::Blockers { blockers: Some(blockers), .. }
+                if blockers.given_up.as_ref().is_some_and(|backlog| backlog.last_deferred.is_some()))
+        });
+        let backlogs = backlogs.count();
+        let skips = (skips > 0).then(|| format!(
+            "the repeats of {} start before skipped versions, and then wait for those\n\
+             hint: after the catch-up, find the keys with `redrive versions ls --held`, and skip the versions again",
+            counted(skips, "key")
+        ));
+        let backlogs = (backlogs > 0).then(|| format!(
+            "the deferred records in the given-up backlog of {} cannot be told from other records, and are handled\n\
+             hint: pause the pipeline before you start the workers if the handler must not get them",
+            counted(backlogs, "key")
+        ));
+        skips.into_iter().chain(backlogs)
     }
 
     /// All topics must exist by now.
@@ -327,8 +377,8 @@ impl Changes {
         }
         let steps = self.stops.steps.into_iter();
         records.extend(steps.map(|(task, step)| (&pipeline.cases.name, task, step)));
-        let import = |(task, copy)| (&pipeline.replay.name, task, copies::import(copy, now));
-        records.extend(self.orphans.into_iter().map(import));
+        let import = |import: Import| (&pipeline.replay.name, import.task, import.into_record(now));
+        records.extend(self.imports.into_iter().map(import));
         let logs = cuts::next_logs(mirror, &records, now)?;
         for (task, (_, metadata)) in offsets.values_mut().flatten() {
             if let Some(word) = logs.get(task).and_then(WriteLog::to_word) {
@@ -337,6 +387,85 @@ impl Changes {
         }
         Ok((records, offsets))
     }
+}
+
+/// Keeps the decided records out of an input topic. Returns the imports of the records before edits.
+fn leave_out(
+    mirror: &Mirror<'_>,
+    decided: &BTreeMap<Partition, Decided<'_>>,
+    copier: Option<&mut Copier<'_>>,
+) -> Result<Vec<Import>, OpsError> {
+    let mut places = BTreeSet::new();
+    let mut before_edit = BTreeSet::new();
+    for (task, decided) in decided {
+        places.extend(decided.by_offset.keys().map(|offset| (*task, *offset)));
+        before_edit.extend(decided.before_edit.iter().map(|offset| (*task, *offset)));
+    }
+    places.extend(&before_edit);
+    let range = |log: &OffsetRange| {
+        let offsets = &decided.get(&log.partition)?.before_edit;
+        Some(OffsetRange {
+            from: *offsets.first()?,
+            to: offsets.last()?.next().min(log.to),
+            ..log.clone()
+        })
+    };
+    let policy = &mirror.client.pipeline.policy;
+    let mut imports = Vec::new();
+    let mut take = |task: Partition, record: Record| {
+        if before_edit.contains(&(task, record.offset)) {
+            let letter = DeadLetter::of_source(policy, task, record);
+            let origin = origin_headers(&letter.id.origin, letter.case.born);
+            let mut copy = letter.record;
+            if copies::origin_offset(&copy).is_none() {
+                copy.headers.extend(origin);
+            }
+            let cause = Cause::BeforeEdit;
+            imports.push(Import { task, copy, cause });
+        }
+    };
+    let ranges = Vec::from_iter(mirror.source().iter().filter_map(range));
+    mirror.client.logs.read_all(&ranges, &mut take)?;
+    if let Some(copier) = copier {
+        for (task, copy) in copier.leave_out(&places) {
+            take(task, copy);
+        }
+    }
+    Ok(imports)
+}
+
+/// The dead letters of the decided source records that would have been repeated.
+fn stand_ins<'a>(
+    decided: &BTreeMap<Partition, Decided<'a>>,
+    plans: &BTreeMap<Partition, TaskPlan>,
+) -> StandIns<'a> {
+    let mut stand_ins = StandIns::default();
+    for (task, decided) in decided {
+        let displaced = plans.get(task).into_iter().flat_map(|plan| &plan.displaced);
+        let displaced = displaced.filter_map(|offset| decided.by_offset.get(offset));
+        for decision in displaced.chain(&decided.without_result).copied() {
+            stand_ins.add(decision);
+        }
+    }
+    stand_ins
+}
+
+/// Returns the copies of the records without a decision. The others may lack its value or its reason, so
+/// their stand-ins replace them.
+fn undecided<'a>(
+    policy: &Policy,
+    mut copies: Copies,
+    decisions: &'a Decisions,
+    stand_ins: &mut StandIns<'a>,
+) -> Copies {
+    copies.retain(|(_, copy)| match decisions.of_copy(policy, copy) {
+        Some(decision) => {
+            stand_ins.add(decision);
+            false
+        }
+        None => true,
+    });
+    copies
 }
 
 /// Reports how the ids of the source records compare with the stored ones.
@@ -370,7 +499,7 @@ fn find_orphans(
     mirror: &Mirror<'_>,
     in_source: &BTreeSet<u128>,
     results: &Results,
-) -> Result<Vec<(Partition, Record)>, DlqError> {
+) -> Result<Copies, DlqError> {
     let policy = &mirror.client.pipeline.policy;
     // A record has a copy in every tier that it has passed.
     let mut orphans = BTreeMap::new();
@@ -417,6 +546,8 @@ fn plan_task(mirror: &Mirror<'_>, task: &SourcePartition, report: &mut FailoverR
         }
     }
     let stored = BTreeSet::from_iter(applied.keys().copied());
+    let history = mirror.history.get(&partition).into_iter();
+    let skips = history.flat_map(|history| &history.skips);
     let mirrored = MirroredTask {
         log: task.log.clone(),
         records: task
@@ -426,6 +557,7 @@ fn plan_task(mirror: &Mirror<'_>, task: &SourcePartition, report: &mut FailoverR
             .collect(),
         applied,
         attempts,
+        skips: skips.map(|(key, skips)| (key.as_ref(), skips)).collect(),
         checkpointed_at: mirror
             .checkpoint(partition, "source")
             .map(|checkpoint| checkpoint.at),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::num::NonZeroU32;
 
+use super::decisions::Decisions;
 use super::mirror::{Mirror, offsets_of};
 use super::refusals::SINCE_HINT;
 use super::results::hash;
@@ -39,6 +40,7 @@ const UNKNOWN_TASK: Partition = Partition(-1);
 /// What a failover does to the copy stage of a pipeline with `sources`.
 pub(super) struct Copier<'a> {
     group: FailoverClient<'a>,
+    decisions: &'a Decisions,
     /// The offsets of the copier's group, as the mirror has translated them.
     mirrored: BTreeMap<TopicName, (usize, TopicOffsets)>,
     offsets: BTreeMap<TopicName, TopicOffsets>,
@@ -77,6 +79,7 @@ impl<'a> Copier<'a> {
     pub(super) fn plan(
         mirror: &Mirror<'_>,
         group: &FailoverClient<'a>,
+        decisions: &'a Decisions,
         request: &FailoverRequest,
         report: &mut FailoverReport,
     ) -> Result<Option<Self>, DlqError> {
@@ -92,6 +95,7 @@ impl<'a> Copier<'a> {
         let mut input = Input::read(mirror, sources.placement, partitions)?;
         let mut copier = Self {
             group: group.of_group(&sources.group)?,
+            decisions,
             mirrored: BTreeMap::new(),
             offsets: BTreeMap::new(),
             copies: Vec::new(),
@@ -154,6 +158,16 @@ impl<'a> Copier<'a> {
         let first_count = input.first_count(&old_name, logs.len(), &mirrored);
         let logs = unassumed(mirror, logs, &mirrored)?;
         let mut seen = input.match_with(mirror, &logs, first_count)?;
+        let may_be_decided = seen.values().any(|seen| {
+            let missing = input.missing(seen);
+            seen.iter().any(|record| {
+                missing.contains(&record.offset) && self.decisions.may_include(record.timestamp)
+            })
+        });
+        // A task verifies only the records that its source has when it starts. The copier does not
+        // read a topic with a prefix, and cannot leave a record out.
+        let copies_all =
+            pipeline.policy.verifies() || has_old_origins || mirror.has_prefix() || may_be_decided;
         let waiting = new_partitions(&logs, &mirrored);
         let id = self.group.topic_id(topic)?;
         let mut gaps = BTreeMap::new();
@@ -169,9 +183,6 @@ impl<'a> Copier<'a> {
                 .rfind(|record| record.copied.is_some())
                 .map(|record| record.offset);
             let first = missing.iter().find(|offset| Some(**offset) > last);
-            // A task verifies only the records that its source has when it starts. The copier does
-            // not read a topic with a prefix.
-            let copies_all = pipeline.policy.verifies() || has_old_origins || mirror.has_prefix();
             let next = match first {
                 Some(first) if !copies_all => *first,
                 Some(_) | None => log.to,
@@ -274,6 +285,18 @@ impl<'a> Copier<'a> {
 
     pub(super) fn take_missing(&mut self) -> BTreeMap<Partition, Vec<SourceRecord>> {
         mem::take(&mut self.missing)
+    }
+
+    /// Takes the copies at these estimated offsets out of those that are written.
+    pub(super) fn leave_out(
+        &mut self,
+        places: &BTreeSet<(Partition, Offset)>,
+    ) -> Vec<(Partition, Record)> {
+        let copies = mem::take(&mut self.copies).into_iter();
+        let (left_out, kept) =
+            copies.partition(|(task, copy)| places.contains(&(*task, copy.offset)));
+        self.copies = kept;
+        left_out
     }
 
     /// A source topic whose offsets in the copier's group have moved since the plan.

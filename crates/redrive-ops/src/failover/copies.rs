@@ -3,14 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::mirror::Mirror;
+use super::mirror::{Mirror, entry_of};
 use super::results::{Results, hash};
-use crate::dlq::stored_origin::FAILOVER_REASON;
-use crate::record::{header, parsed, text};
+use crate::record::{parsed, text};
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::Record;
-use redrive_core::record::class::Class;
 use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::headers::{self, Payload, input, name};
 use redrive_core::record::position::{Offset, Partition};
@@ -19,10 +17,6 @@ use redrive_core::state::StateEntry;
 use redrive_core::state::deferred::read_body;
 use redrive_core::time::Timestamp;
 use redrive_kafka::client::error::OpsError;
-
-/// The detail of the dead letter of a copy that the source lacks.
-pub(super) const MAY_BE_HANDLED: &str =
-    "it was waiting when its cluster was lost, and may have been handled there";
 
 /// Passes each copy to `take`, unless it was consumed and was due before the cut.
 pub(super) fn each(
@@ -52,22 +46,28 @@ pub(super) fn each(
         })?;
     }
     for task in mirror.source().iter().map(|log| log.partition) {
-        for (entry, record) in mirror.entries(task).chain(mirror.released(task)) {
-            let copy = if let StateEntry::Held {
-                held: Some(held), ..
-            } = entry
-            {
-                let copy = held.record(record.offset, record.timestamp, record.headers.clone());
-                Some(with_payload_ref(copy))
-            } else if matches!(entry, StateEntry::Deferred(_)) {
-                read_body(record.clone())
-            } else {
-                None
-            };
-            copy.into_iter().for_each(|copy| take(task, copy));
+        let entries = mirror.entries(task).chain(mirror.released(task));
+        for copy in entries.filter_map(|(_, record)| in_entry(record)) {
+            take(task, copy);
         }
     }
     Ok(())
+}
+
+/// The held or deferred record that a state entry stores.
+pub(super) fn in_entry(record: &Record) -> Option<Record> {
+    let entry = entry_of(record)?;
+    if let StateEntry::Held {
+        held: Some(held), ..
+    } = entry
+    {
+        let copy = held.record(record.offset, record.timestamp, record.headers.clone());
+        Some(with_payload_ref(copy))
+    } else if matches!(entry, StateEntry::Deferred(_)) {
+        read_body(record.clone())
+    } else {
+        None
+    }
 }
 
 /// Marks a record that is held without its value, so that it is not taken for a tombstone.
@@ -136,31 +136,4 @@ pub(super) fn is_lost_replay(copy: &Record, results: &Results) -> bool {
             Some(id) => !results.cases.contains_key(&id) || results.recently_ended.contains(&id),
             None => parsed(copy, &name::ERRAND) == Some(ReplayKind::Import),
         }
-}
-
-/// The record for the replay lane that makes a worker write the copy as a dead letter.
-pub(super) fn import(mut copy: Record, now: Timestamp) -> Record {
-    let own = [
-        header(name::ERRAND, ReplayKind::Import),
-        header(
-            name::REPLAY_ID,
-            format!("{FAILOVER_REASON}-{}", now.as_millis()),
-        ),
-        header(
-            name::REPLAYS,
-            parsed::<u32>(&copy, &name::REPLAYS).unwrap_or(0),
-        ),
-        header(name::CLASS, Class::Unknown),
-        header(name::REASON, FAILOVER_REASON),
-        header(name::DETAIL, MAY_BE_HANDLED),
-    ];
-    let dropped = [name::DUE, name::GAP_DUE, name::CASE, name::FORCED];
-    copy.headers.retain(|header| {
-        !dropped.contains(&header.name) && own.iter().all(|own| own.name != header.name)
-    });
-    copy.headers.extend(own);
-    Record {
-        timestamp: now,
-        ..copy
-    }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use super::liveness::Gap;
 use super::mirror::{Mirror, outputs_of};
 use crate::ranges;
 use redrive_core::record::position::{Partition, TopicName};
@@ -17,14 +18,21 @@ use redrive_kafka::operator::producer::OutgoingRecord;
 use redrive_kafka::reader::range_reader::Stop;
 use redrive_topology::model::{Cleanup, OwnTopic, Pipeline};
 
-/// The cuts of the tasks whose commits account for all of their source records.
-pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsError> {
+/// What the write logs show.
+#[derive(Default)]
+pub(super) struct Cuts {
+    /// Those of the tasks whose commits account for all of their source records.
+    pub(super) by_task: BTreeMap<Partition, Cut>,
+    pub(super) gaps: Vec<Gap>,
+}
+
+pub(super) fn read(mirror: &Mirror<'_>) -> Result<Cuts, OpsError> {
     let pipeline = &mirror.client.pipeline;
     let tasks = || mirror.source().iter().map(|log| log.partition);
     let logs =
         BTreeMap::from_iter(tasks().filter_map(|task| Some((task, mirror.write_log(task)?))));
     if logs.is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(Cuts::default());
     }
     let progress = read_progress(mirror, logs)?;
     let place = |topic, partition| Destination::new(&mirror.old_name(topic), partition);
@@ -42,7 +50,20 @@ pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsE
         let has_ended_retries = cut.due.is_none() && !mirror.has_expired_retries(task);
         (has_ended_retries || Some(cut.written) > has_retries_from).then_some((task, cut))
     };
-    Ok(tasks().filter_map(cut).collect())
+    let own = logged_topics(pipeline).flat_map(|topic| mirror.log(&topic.name));
+    let mut gaps = Vec::new();
+    for log in own.chain(mirror.outputs.values().flatten()) {
+        let found = progress.gaps(place(&log.topic, log.partition));
+        gaps.extend(found.map(|(written, committed_at)| Gap {
+            topic: log.topic.clone(),
+            written,
+            committed_at,
+        }));
+    }
+    Ok(Cuts {
+        by_task: tasks().filter_map(cut).collect(),
+        gaps,
+    })
 }
 
 /// The log of each task after the failover has written `records`.

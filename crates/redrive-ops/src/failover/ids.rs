@@ -66,6 +66,11 @@ impl Id {
         }
     }
 
+    /// Whether the ids differ at most in their offsets.
+    pub(super) const fn is_portable_to(self, other: Self) -> bool {
+        self.portable == other.portable
+    }
+
     fn is_in(self, ids: &BTreeSet<Self>) -> bool {
         let with = |whole| Self { whole, ..self };
         ids.range(with(0)..=with(u64::MAX)).next().is_some()

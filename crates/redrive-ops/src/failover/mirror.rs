@@ -6,6 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::FailoverRequest;
+use super::history::StateHistory;
+use super::liveness::is_mirrormakers;
 use crate::client::PipelineClient;
 use crate::ranges;
 use redrive_core::config::policy::Policy;
@@ -57,6 +59,7 @@ pub(super) struct Mirror<'a> {
     /// The held, deferred and stop entries that were live at the cut, but are no longer. Their records
     /// can be much older than that, and still have results that the mirror lacks.
     released: BTreeMap<Partition, Vec<Record>>,
+    pub(super) history: BTreeMap<Partition, StateHistory>,
 }
 
 impl MirroredLane {
@@ -84,6 +87,7 @@ impl<'a> Mirror<'a> {
             cuts: BTreeMap::new(),
             state: BTreeMap::new(),
             released: BTreeMap::new(),
+            history: BTreeMap::new(),
         };
         for step in topics.steps() {
             if let Some(lane) = step.lane(&pipeline.source) {
@@ -112,7 +116,9 @@ impl<'a> Mirror<'a> {
         }
         mirror.prefix = mirror.find_prefix();
         for name in &mirror.topic_names {
-            if is_heartbeat(name) && !request.ignore_heartbeats || mirror.is_copied(name) {
+            if is_mirrormakers(name, &mirror.topic_names) && !request.ignore_heartbeats
+                || mirror.is_copied(name)
+            {
                 let topic = TopicName::new(name);
                 let log = ranges::existing(&client.logs, &topic)?;
                 mirror.logs.insert(topic, log);
@@ -180,6 +186,16 @@ impl<'a> Mirror<'a> {
         ))
     }
 
+    /// The warning that the group has no offsets here.
+    pub(super) fn without_offsets(&self) -> Option<String> {
+        let mut tasks = self.source().iter().map(|log| log.partition);
+        tasks.all(|task| self.committed(task).is_none()).then(|| format!(
+            "no offsets of group `{}` were mirrored, so more records are handled again\n\
+             hint: in MirrorMaker 2, check `groups`, `sync.group.offsets.enabled` and `refresh.groups.interval.seconds`",
+            self.client.pipeline.group
+        ))
+    }
+
     fn find_prefix(&self) -> String {
         let pipeline = &self.client.pipeline;
         let prefixes = self
@@ -222,6 +238,7 @@ impl<'a> Mirror<'a> {
         let mut compacted = BTreeSet::new();
         let mut state: BTreeMap<Partition, BTreeMap<Bytes, Record>> = BTreeMap::new();
         let mut released: BTreeMap<Partition, Vec<Record>> = BTreeMap::new();
+        let mut history: BTreeMap<Partition, StateHistory> = BTreeMap::new();
         self.each(&self.client.pipeline.state.name, None, |task, record| {
             let since = self.cut(task).map(|cut| cut.written);
             let entries = state.entry(task).or_default();
@@ -230,11 +247,16 @@ impl<'a> Mirror<'a> {
             {
                 compacted.insert(task);
             }
+            history
+                .entry(task)
+                .or_default()
+                .add(entries, &record, since);
             let old = apply(entries, record, since);
             released.entry(task).or_default().extend(old);
         })?;
         self.state = state;
         self.released = released;
+        self.history = history;
         Ok(compacted)
     }
 
@@ -296,6 +318,11 @@ impl<'a> Mirror<'a> {
     pub(super) fn log(&self, topic: &TopicName) -> &[OffsetRange] {
         let log = self.logs.get(topic).or_else(|| self.outputs.get(topic));
         log.map_or(&[], Vec::as_slice)
+    }
+
+    /// The ranges of the topics that the mirror writes to, without the outputs.
+    pub(super) fn watched_logs(&self) -> impl Iterator<Item = (&TopicName, &Vec<OffsetRange>)> {
+        self.logs.iter()
     }
 
     /// The range of each task's source partition.
@@ -451,7 +478,7 @@ impl<'a> Mirror<'a> {
             None => *topic == pipeline.source,
         };
         let ends = |log: &[OffsetRange]| Vec::from_iter(log.iter().map(|range| range.to));
-        let watched = self.logs.iter();
+        let watched = self.watched_logs();
         for (topic, log) in
             watched.filter(|(topic, _)| request.keep_origin_ids || !is_source(topic))
         {
@@ -480,11 +507,6 @@ pub(super) fn outputs_of(pipeline: &Pipeline) -> BTreeSet<&TopicName> {
     outputs
         .chain(pipeline.policy.order.stale_output())
         .collect()
-}
-
-/// Whether MirrorMaker 2 writes to this topic, which it does even if it has no record to copy.
-pub(super) fn is_heartbeat(topic: &str) -> bool {
-    topic == "heartbeats" || topic.ends_with(".checkpoints.internal")
 }
 
 pub(super) fn offsets_of(
@@ -528,7 +550,7 @@ fn is_lone_release(entries: &BTreeMap<Bytes, Record>, record: &Record) -> bool {
             .is_some_and(|key| !entries.contains_key(key))
 }
 
-fn entry_of(record: &Record) -> Option<StateEntry<'_>> {
+pub(super) fn entry_of(record: &Record) -> Option<StateEntry<'_>> {
     StateEntry::read(record.key.as_deref(), record.value.as_deref()).ok()
 }
 
@@ -563,11 +585,5 @@ mod tests {
         };
         assert!(is_kept(10, 60));
         assert!(!is_kept(10, 40) && !is_kept(55, 60));
-    }
-
-    #[test]
-    fn only_the_topics_of_mirrormaker_count_as_heartbeats() {
-        assert!(is_heartbeat("heartbeats") && is_heartbeat("main.checkpoints.internal"));
-        assert!(!is_heartbeat("devices.heartbeats"));
     }
 }

@@ -1,7 +1,8 @@
 //! The reasons why a failover cannot be planned or carried out, each with what the operator can change.
 
 use super::FailoverRequest;
-use super::mirror::{Mirror, is_heartbeat};
+use super::liveness::is_mirrormakers;
+use super::mirror::Mirror;
 use crate::client::PipelineClient;
 use crate::lag::task_list::named;
 use redrive_core::config::options::DefaultId;
@@ -65,8 +66,8 @@ pub(super) fn without_cut(mirror: &Mirror<'_>) -> Option<String> {
     ))
 }
 
-pub(super) fn still_written(topic: &TopicName) -> String {
-    let other = if is_heartbeat(topic.as_str()) {
+pub(super) fn still_written(mirror: &Mirror<'_>, topic: &TopicName) -> String {
+    let other = if is_mirrormakers(topic.as_str(), &mirror.topic_names) {
         ", or pass --ignore-heartbeats if that is another mirror's topic"
     } else {
         ""

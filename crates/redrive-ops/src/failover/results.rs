@@ -54,7 +54,7 @@ impl Results {
             let Some((id, case)) = results.take_case(&record) else {
                 return;
             };
-            let has_result = case.state == State::Failed
+            let has_result = case.state == State::Failed && case.replay().is_some()
                 || case.state == State::Recovered && !mirror.outputs.is_empty();
             if has_result
                 && mirror

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copies;
+use super::decisions::{Decision, Decisions, Kind};
 use super::ids::{Id, MSK_HEADER};
 use super::mirror::Mirror;
 use super::results::Results;
@@ -41,6 +42,17 @@ pub(super) struct DeferredReferences {
     pub(super) count: u64,
     /// Includes the keys that were deferred at the cut. `None` stands for any key.
     keys: BTreeSet<Option<KeyDigest>>,
+}
+
+/// The records of a task that are not repeated because of what operators have decided.
+#[derive(Default)]
+pub(super) struct Decided<'a> {
+    pub(super) by_offset: BTreeMap<Offset, &'a Decision>,
+    /// Those that have no result on the mirror, not even a dead letter.
+    pub(super) without_result: Vec<&'a Decision>,
+    /// The unproven records before an edited one that has stopped their key. They would wait behind it,
+    /// and then undo it.
+    pub(super) before_edit: Vec<Offset>,
 }
 
 pub(super) struct SourceRecord {
@@ -223,48 +235,69 @@ impl SourceRecord {
 
 impl SourcePartition {
     /// Sets the proof of each record. `stopping` has the contents of those that may have stopped their keys.
-    pub(super) fn prove(
+    pub(super) fn prove<'a>(
         &mut self,
-        results: &Results,
+        (results, decisions): (&Results, &'a Decisions),
         waiting: &Waiting,
         stopping: &BTreeSet<u128>,
-    ) {
+    ) -> Decided<'a> {
         let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
-        let contents = self
-            .records
-            .iter()
-            .flat_map(|source_record| source_record.contents);
-        for content in contents.filter(|content| results.has_letter(*content)) {
-            *counts.entry(content).or_default() += 1;
+        for source_record in &self.records {
+            for content in source_record.contents {
+                if results.has_letter(content) || decisions.is_near(source_record) {
+                    *counts.entry(content).or_default() += 1;
+                }
+            }
         }
-        let mut repeated_keys = BTreeSet::new();
+        let mut decided = Decided::default();
+        let mut repeats: BTreeMap<Option<Bytes>, Vec<Offset>> = BTreeMap::new();
         for source_record in &mut self.records {
-            let of_content = |content: &u128| results.proof(*content, *counts.get(content)?);
-            let mut proof = source_record.contents.iter().find_map(of_content);
-            // A key stays stopped only by a record that no repeat must precede.
-            if source_record
-                .contents
-                .iter()
-                .any(|content| stopping.contains(content))
-            {
-                proof = proof.filter(|proof| {
-                    *proof == Proof::Failed && !repeated_keys.contains(&source_record.record.key)
-                });
-            }
-            let is_before_cut = source_record.record.offset < self.finished_before
+            let MirroredRecord { offset, key, .. } = source_record.record.clone();
+            let contents = source_record.contents;
+            let may_stop = contents.iter().any(|content| stopping.contains(content));
+            let is_before_cut = offset < self.finished_before
                 && source_record.copy_in(waiting).is_none()
-                && !self
-                    .deferred
-                    .may_include(source_record.record.key.as_deref());
+                && !self.deferred.may_include(key.as_deref());
+            let equal = |content| counts.get(&content).copied().unwrap_or_default();
+            if let Some(decision) = decisions.of_source(source_record, equal) {
+                decision.apply_to(&mut source_record.record);
+                decided.by_offset.insert(offset, decision);
+                if matches!(decision.kind, Kind::Requested(_)) && !is_before_cut {
+                    decided.without_result.push(decision);
+                }
+                if matches!(decision.kind, Kind::Edited { .. }) && may_stop {
+                    let earlier = repeats.remove(&key).unwrap_or_default();
+                    decided.before_edit.extend(earlier);
+                }
+                continue;
+            }
+            let of_content = |content: &u128| results.proof(*content, *counts.get(content)?);
+            let proof = match contents.iter().find_map(of_content) {
+                // The input topic lacks it. It is handled whatever its results are, so the guard must
+                // let it pass.
+                _ if offset >= self.log.to => None,
+                // A key stays stopped only by a record that no repeat must precede.
+                Some(proof)
+                    if may_stop && (proof != Proof::Failed || repeats.contains_key(&key)) =>
+                {
+                    None
+                }
+                proof => proof,
+            };
             let proof = proof.or(is_before_cut.then_some(Proof::Finished));
-            source_record.record.proof = source_record
-                .record
-                .proof
-                .max(proof.unwrap_or(Proof::Missing));
-            if source_record.record.proof == Proof::Missing && !stopping.is_empty() {
-                repeated_keys.insert(source_record.record.key.clone());
+            let record = &mut source_record.record;
+            record.proof = record.proof.max(proof.unwrap_or(Proof::Missing));
+            if record.proof == Proof::Missing && !stopping.is_empty() {
+                repeats.entry(key).or_default().push(offset);
             }
         }
+        decided.before_edit.sort_unstable();
+        for SourceRecord { record, .. } in &mut self.records {
+            if decided.before_edit.binary_search(&record.offset).is_ok() {
+                record.proof = Proof::Failed;
+            }
+        }
+        decided
     }
 }
 

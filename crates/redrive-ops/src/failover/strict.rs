@@ -2,6 +2,7 @@
 //!
 //! A stopped key stays stopped by its case, unless an earlier record of the key is read again. Then so
 //! is the record of the dead letter, which stops the key again if it fails. Its old case is closed.
+//! A record that an operator has edited is never read again, so the earlier ones become dead letters.
 //!
 //! A record that the source lacks can also be newer than those that are read again, because the
 //! mirror lags. It cannot be put behind them, so it does not hold their key.
@@ -12,6 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copies;
+use super::decisions::{Decision, Decisions};
+use super::imports::Cause;
 use super::mirror::Mirror;
 use super::results::Results;
 use super::source::{SourceRecord, Waiting};
@@ -145,12 +148,23 @@ impl StoppingLetters {
         records.flat_map(|((task, _), letters)| letters.values().map(|letter| (*task, letter)))
     }
 
-    /// Keeps the records whose last case is unresolved.
-    pub(super) fn keep_unresolved(&mut self, results: &Results) {
+    /// Keeps the records whose last case is unresolved, unless an edit has succeeded.
+    pub(super) fn keep_unresolved(
+        &mut self,
+        results: &Results,
+        decisions: &Decisions,
+        policy: &Policy,
+    ) {
         self.0.retain(|(_, origin), letters| {
-            let Some((&number, _)) = letters.last_key_value() else {
+            let Some((&number, letter)) = letters.last_key_value() else {
                 return false;
             };
+            if decisions
+                .of_copy(policy, letter)
+                .is_some_and(Decision::is_corrected)
+            {
+                return false;
+            }
             let origin = origin.clone();
             let id = CaseId { origin, number };
             !results.cases.get(&id).is_some_and(is_resolved)
@@ -273,7 +287,7 @@ pub(super) fn hold(mut orphans: Vec<Record>, policy: &Policy, now: Timestamp) ->
                     reason: Reason::Named(ReasonName::from_static(FAILOVER_REASON)),
                 },
                 payload: Payload::Carried,
-                detail: copies::MAY_BE_HANDLED.to_owned(),
+                detail: Cause::Waiting.detail().to_owned(),
             };
             fate.set(&mut envelope);
         }

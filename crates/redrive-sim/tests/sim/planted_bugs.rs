@@ -197,6 +197,8 @@ pub(crate) enum Bug {
     TornStateKept,
     /// A failover repeats a record without the later successes of its key.
     LaterRecordsNotRepeated,
+    /// A failover repeats a record that an edit has recovered.
+    EditsForgotten,
     /// The mirror gives the source records other timestamps.
     TimestampsNotMirrored,
     /// With `sources`, the applied versions are stored under their keys without the topic.
@@ -445,6 +447,7 @@ impl Bug {
         (Self::TearNotChecked, "torn"),
         (Self::TornStateKept, "torn"),
         (Self::LaterRecordsNotRepeated, "newest version"),
+        (Self::EditsForgotten, "uncorrected value"),
         (Self::TimestampsNotMirrored, "idempotency key"),
         (Self::KeysNotJoined, "R5"),
         (Self::GrowthBarrierMissing, "copy order"),

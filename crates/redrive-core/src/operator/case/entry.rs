@@ -24,6 +24,9 @@ const FORMAT: u8 = 1;
 /// change it.
 const UNREADABLE: &str = "of a newer redrive";
 
+/// Starts the note of an edit's first result. A failover recognises stored edits by it.
+pub const EDIT_NOTE: &str = "with the value of";
+
 /// One change of a case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {

@@ -1,4 +1,4 @@
-use super::Proof::{Failed, Filtered, Finished, Missing};
+use super::Proof::{Corrected, Failed, Filtered, Finished, Missing};
 use super::*;
 use crate::config::policy::{
     Contiguous, Equal, Latest, OrderMode, Source, TombstoneVersion, VersionSource, WhileRetrying,
@@ -87,6 +87,7 @@ fn task<'a>(
             .into_iter()
             .collect(),
         attempts: BTreeMap::new(),
+        skips: BTreeMap::new(),
         checkpointed_at: None,
         since: None,
     }
@@ -253,4 +254,89 @@ fn a_floor_gets_an_offset_of_the_mirror_unless_its_key_is_repeated() {
             "{record:?}"
         );
     }
+}
+
+#[test]
+fn a_corrected_record_is_displaced_instead_of_repeated() {
+    let records = [
+        ("a", 1, Missing),
+        ("a", 2, Corrected),
+        ("a", 3, Finished),
+        ("b", 1, Corrected),
+    ];
+    for order in [
+        OrderMode::None.into(),
+        OrderMode::Key.into(),
+        OrderMode::Strict.into(),
+        latest_with(WhileRetrying::Park),
+        contiguous(),
+    ] {
+        let plan = plan(&order, &records, Some((3, WRITTEN)));
+        assert_eq!(repeats(&plan), [0, 2], "{order:?}");
+        assert_eq!(plan.displaced, BTreeSet::from([Offset(1)]), "{order:?}");
+    }
+}
+
+#[test]
+fn a_corrected_version_is_applied_unless_it_is_displaced() {
+    let of = |order, first| {
+        let records = [("a", 1, Finished), ("a", 2, first), ("a", 3, Corrected)];
+        let plan = plan(&order, &records, Some((3, WRITTEN)));
+        (plan.displaced.len(), applied(&plan))
+    };
+    assert_eq!(of(contiguous(), Finished), (0, Some((3, 2))));
+    assert_eq!(of(contiguous(), Missing), (1, Some((1, 0))));
+    assert_eq!(of(latest(), Missing), (0, Some((3, 2))));
+}
+
+#[test]
+fn records_with_dead_letters_stay_finished_beyond_the_longest_list() {
+    let mut records = [("a", 0, Missing), ("b", 0, Finished)].repeat(MOST_RANGES + 2);
+    records.extend([("c", 0, Corrected), ("d", 0, Missing), ("e", 0, Failed)]);
+    let plan = plan(&OrderMode::None.into(), &records, None);
+    let end = i64::try_from(records.len()).unwrap();
+    let is_repeated = |back: i64| plan.repeats.contains(&Offset(end - back));
+    assert_eq!([3, 2, 1].map(is_repeated), [false, true, false]);
+    assert_eq!(plan.finished.ranges().len(), MOST_RANGES);
+}
+
+/// Plans a key that was at version 1 when an operator skipped to 3.
+fn plan_skipped(
+    records: &[(&'static str, i64, Proof)],
+    complete_until: Option<Timestamp>,
+) -> TaskPlan {
+    let mut skips = Skips::default();
+    let mut task = task(records, Some((3, WRITTEN)));
+    let stored = task.applied.values_mut().next().unwrap();
+    let previous = Applied {
+        version: Version(1),
+        first: Some(Version(1)),
+        ..*stored
+    };
+    stored.first = Some(Version(4));
+    stored.skipped_from = Some(Version(1));
+    skips.add(Some(previous), *stored, complete_until);
+    task.skips.insert(b"a", &skips);
+    task.plan(&contiguous(), WRITTEN)
+}
+
+#[test]
+fn a_skip_stays_in_effect_whether_or_not_the_source_has_its_versions() {
+    let with = [("a", 1, Finished), ("a", 2, Missing), ("a", 4, Missing)];
+    let without = [("a", 1, Finished)];
+    for (records, repeated) in [(&with[..], vec![2]), (&without[..], vec![])] {
+        let plan = plan_skipped(records, None);
+        assert_eq!((repeats(&plan), applied(&plan)), (repeated, Some((3, 0))));
+        assert_eq!(plan.skips_undone, 0);
+    }
+}
+
+#[test]
+fn a_version_from_before_a_skip_repeats_without_the_skipped_ones_if_its_result_may_be_missing() {
+    let records = [("a", 1, Missing), ("a", 2, Missing), ("a", 3, Finished)];
+    let plan = plan_skipped(&records, None);
+    assert_eq!((repeats(&plan), plan.skips_undone), (vec![0], 1));
+
+    let plan = plan_skipped(&records, Some(WRITTEN.plus(CLOCK_SKEW)));
+    assert_eq!((repeats(&plan), applied(&plan)), (vec![], Some((3, 2))));
 }

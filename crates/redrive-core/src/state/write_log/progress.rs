@@ -1,6 +1,7 @@
 //! Compares the write logs of a pipeline with the records of a mirror.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::{Cut, Destination, Digest, UNNAMED_LAG, WriteLog};
 use crate::record::Record;
@@ -67,6 +68,15 @@ impl MirrorProgress {
                 missing.is_some_and(|from| from < assumed)
             });
             self.reached(task, to).max((!lags).then_some(assumed))
+        })
+    }
+
+    /// For each task whose last write to a partition the mirror lacks: the times from its first write
+    /// that may be missing to that one, and the time of its last commit.
+    pub fn gaps(&self, to: Destination) -> impl Iterator<Item = (Range<Timestamp>, Timestamp)> {
+        self.logs.iter().filter_map(move |(task, log)| {
+            let from = log.missing_from(to, self.reached(*task, to))?;
+            Some((from..log.last_write(to)?, log.at()))
         })
     }
 

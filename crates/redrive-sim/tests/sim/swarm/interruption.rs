@@ -62,10 +62,10 @@ pub(crate) fn run(
             Event::Failover(_) => {
                 new.reached.insert(Situation::Swarm("failover"));
                 let mirror = Mirror::of(&old);
-                let (state, offsets) = failover::plan(&mirror, new);
+                let (state, offsets, displaced) = failover::plan(&mirror, new);
                 start(&old, new, state, offsets)?;
                 drive(new)?;
-                return mirror.check(&old, new).map_err(wrong);
+                return mirror.check(&old, new, &displaced).map_err(wrong);
             }
             Event::Growth(_) => ("growth", grown_state(&old, new).map_err(wrong)?),
             Event::StateLoss => ("state loss", State::default()),

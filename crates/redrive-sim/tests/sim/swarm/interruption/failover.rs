@@ -1,5 +1,6 @@
 //! What `redrive failover` writes. It follows the command in `redrive-ops`, and uses the same plan, state entries and mark.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
@@ -19,13 +20,14 @@ use super::{Offsets, State};
 use crate::cluster::{Topic, TopicPartition};
 use crate::coverage::Situation;
 use crate::exemption::Exemption;
-use crate::lineage::topic_name;
+use crate::lineage::{RecordOrigin, topic_name};
 use crate::planted_bugs::Bug;
 use crate::versions::{order_key, version_of};
 use crate::world::World;
 
-/// Writes the mirror's source to `new`. Returns its state and its offsets.
-pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
+/// Writes the mirror's source to `new`. Returns its state, its offsets, and the corrected records that
+/// would become dead letters.
+pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets, BTreeSet<RecordOrigin>) {
     if new.plan.policy.order.is_strict() {
         Exemption::StopsNotMirrored.count();
     }
@@ -42,6 +44,7 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
     new.reached
         .extend((!mirror.cuts.finished.is_empty()).then_some(skipped));
     let mut offsets = Offsets::new();
+    let mut displaced = BTreeSet::new();
     for (task, plan) in (0..).zip(&plans) {
         let mirrored = mirror
             .state
@@ -72,6 +75,11 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
             state.put(task, key, Some(position.to_bytes()));
             offsets.push((place, offset.0, metadata));
         }
+        displaced.extend(
+            plan.displaced
+                .iter()
+                .map(|offset| RecordOrigin::source(task, offset.0)),
+        );
         let lowered = Situation::Swarm("version lowered");
         new.reached.extend((plan.lowered > 0).then_some(lowered));
     }
@@ -84,7 +92,7 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
             state.put(put.partition.0, put.key, value);
         }
     }
-    (state, offsets)
+    (state, offsets, displaced)
 }
 
 fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
@@ -96,6 +104,7 @@ fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
         let key = order_key(&policy.order, &mirrored.record).map(Bytes::from);
         let proof = match mirror.proof(mirrored.origin) {
             Proof::Missing if new.plan.excludes(Topic::Source, root.offset) => Proof::Filtered,
+            Proof::Corrected if new.bug == Some(Bug::EditsForgotten) => Proof::Missing,
             proof => proof,
         };
         MirroredRecord {
@@ -124,6 +133,7 @@ fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
         records: records.collect(),
         applied: Default::default(),
         attempts: Default::default(),
+        skips: Default::default(),
         checkpointed_at: None,
         since: None,
     };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use redrive_core::config::policy::{First, Policy};
-use redrive_core::operator::case::Step;
+use redrive_core::operator::case::{Case, State as CaseState, Step};
 use redrive_core::record::Record;
 use redrive_core::record::position::Lane;
 use redrive_core::state::StateEntry;
@@ -35,6 +35,8 @@ pub(super) struct Mirror {
     outputs: BTreeSet<RecordOrigin>,
     /// The records with a dead letter, likewise.
     failed: BTreeSet<RecordOrigin>,
+    /// The records that a mirrored edit has recovered, likewise.
+    corrected: BTreeSet<RecordOrigin>,
     /// The key and the value of each output.
     contents: BTreeSet<(Option<Bytes>, Option<Bytes>)>,
 }
@@ -95,6 +97,11 @@ impl Mirror {
                 keep_resolved(&mut failed, &copy(Topic::Cases));
             }
             mirror.failed.extend(failed.iter().filter_map(origin_of));
+            let replays = logs.get(&TopicPartition::lane(Lane::Replay, partition));
+            let cases = cases_in(&committed(old, Topic::Cases, partition));
+            let edits = replays.into_iter().flatten();
+            let edits = edits.filter(|copy| is_successful_edit(copy, &cases));
+            mirror.corrected.extend(edits.filter_map(origin_of));
         }
         mirror.cuts = Cuts::find(old, &logs, &mut random);
         mirror.cuts.finished.retain(|root| !stopping.contains(root));
@@ -102,7 +109,9 @@ impl Mirror {
     }
 
     pub(super) fn proof(&self, origin: RecordOrigin) -> Proof {
-        if self.failed.contains(&origin) && !self.outputs.contains(&origin) {
+        if self.corrected.contains(&origin) {
+            Proof::Corrected
+        } else if self.failed.contains(&origin) && !self.outputs.contains(&origin) {
             Proof::Failed
         } else if self.cuts.finished.contains(&origin) {
             Proof::Finished
@@ -112,7 +121,13 @@ impl Mirror {
     }
 
     /// Checks every mirrored record against both phases. The second has given each repeat a fate.
-    pub(super) fn check(&self, old: &World, new: &World) -> Result<(), Finding> {
+    /// The `displaced` records have dead letters with their corrected values.
+    pub(super) fn check(
+        &self,
+        old: &World,
+        new: &World,
+        displaced: &BTreeSet<RecordOrigin>,
+    ) -> Result<(), Finding> {
         let policy = &new.plan.policy;
         let order = &new.plan.policy.order;
         let before = old.checker.journal(&old.cluster);
@@ -132,6 +147,12 @@ impl Mirror {
                 && !Exemption::FailureRepeatedOnMirror.covers(policy.consumer.is_some())
             {
                 return found("idempotency key", format!("{root:?} has {keys:?}"));
+            }
+
+            let is_corrected = self.corrected.contains(origin);
+            if is_corrected && after.records.contains_key(root) {
+                let detail = format!("{root:?} is read again, although {origin:?} was edited");
+                return found("uncorrected value", detail);
             }
 
             if Exemption::FilteredOnMirror.covers(new.plan.excludes(Topic::Source, root.offset)) {
@@ -164,7 +185,8 @@ impl Mirror {
                     .clone()
                     .any(|(_, other)| is_applied(other) && !is_older(&other.record));
             let needs_none = !results.contains(origin) && fates(&before, *origin).count() > 0;
-            let has_result = has_output(source) || self.failed.contains(origin) || needs_none;
+            let has_result =
+                is_corrected || has_output(source) || self.failed.contains(origin) || needs_none;
             let first = self.first_version(policy, root.place.partition, key.as_deref());
             let is_early = version_of(record).is_some_and(|version| Some(version) < first);
             let is_duplicate = policy.consumer.is_some() && self.is_reported_again(record, &after);
@@ -181,7 +203,7 @@ impl Mirror {
             let repeated = of_key.find(|(at, other)| {
                 is_older(&other.record) && fates(&after, **at).any(|fate| *fate == Fate::Handled)
             });
-            let is_left_out = has_output(source) && !is_passed_on;
+            let is_left_out = has_output(source) && !is_passed_on && !displaced.contains(root);
             if let Some((older, _)) = repeated.filter(|_| {
                 is_left_out && !Exemption::UnorderedReturn.covers(policy.consumer.is_some())
             }) {
@@ -216,14 +238,28 @@ impl Mirror {
 
 /// A dead letter that may stop its key is no result. Nor is one whose replay has failed.
 fn keep_resolved(letters: &mut Vec<Record>, cases: &[Record]) {
-    let steps = cases
-        .iter()
-        .filter_map(|record| Step::read(record.key.as_ref()?, record.value.as_ref()));
-    let cases: BTreeMap<_, _> = steps.map(|step| (step.id.to_string(), step.case)).collect();
+    let cases = cases_in(cases);
     letters.retain(|letter| {
         let case = lineage::text(&letter.headers, "redrive-case").and_then(|id| cases.get(id));
         case.is_some_and(|case| case.state.is_closed() && case.replay().is_none())
     });
+}
+
+fn is_successful_edit(copy: &Record, cases: &BTreeMap<String, Case>) -> bool {
+    let text = |name| lineage::text(&copy.headers, name);
+    let case = text("redrive-case").and_then(|id| cases.get(id));
+    text("redrive-errand") == Some("edit")
+        && case.is_some_and(|case| {
+            case.state == CaseState::Recovered && case.replay() == text("redrive-replay-id")
+        })
+}
+
+/// The last change of each case, by its id.
+fn cases_in(records: &[Record]) -> BTreeMap<String, Case> {
+    let steps = records
+        .iter()
+        .filter_map(|record| Step::read(record.key.as_ref()?, record.value.as_ref()));
+    steps.map(|step| (step.id.to_string(), step.case)).collect()
 }
 
 fn fates(journal: &Journal, root: RecordOrigin) -> impl Iterator<Item = &Fate> {
