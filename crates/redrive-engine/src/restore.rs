@@ -57,7 +57,7 @@ pub(crate) fn start(
     for tenant in std::mem::take(&mut found.inherited_tenant_pauses) {
         task.deferral.pause(tenant);
     }
-    let placed = found.keys.as_ref().and_then(|keys| keys.placed);
+    task.source_limit.placement = found.take_placement();
     let has_moved_keys = found.keys.as_ref().is_some_and(|keys| keys.has_grown);
     let leftovers = held_move::take_leftovers(&mut found, &cx.policy.order);
     if let Some(mut keys) = found.keys.take() {
@@ -89,9 +89,8 @@ pub(crate) fn start(
     task.lanes = lanes_of(&found, cx.policy.commit_order, cx.now.mono);
     task.tiers = TierTally::restore(std::mem::take(&mut found.tier_counts));
     finished::restore(task, std::mem::take(&mut found.finished), cx);
-    task.source_limit.placement = found.take_placement(placed, has_moved_keys);
-    let marked = found.mark.map(|mark| mark.growth).unwrap_or_default();
-    if placed.is_some() && (has_moved_keys || task.growth() != marked) {
+    let has_changed = found.mark.is_some_and(|mark| mark.growth != task.growth());
+    if task.source_limit.placement.is_some() && (has_moved_keys || has_changed) {
         // The leader of the rounds waits for both.
         task.commit.request_checkpoint();
         task.commit.invalidate_mark();

@@ -48,6 +48,8 @@ pub struct Keys {
     pub offsets: Option<OffsetState>,
     /// Whether repartitioning has moved keys since a task last recorded a position.
     pub has_grown: bool,
+    /// Whether the task has ever started. A round gives a new task a position only in the source.
+    pub has_run: bool,
     order: OrderPolicy,
     /// Unreadable entries by entry key. A later entry may replace them.
     bad: BTreeMap<Vec<u8>, BadStateEntry>,
@@ -112,6 +114,7 @@ impl Keys {
             },
             offsets: order.uses_offsets().then(OffsetState::default),
             has_grown: false,
+            has_run: false,
             order: order.clone(),
             bad: BTreeMap::new(),
         }
@@ -181,6 +184,7 @@ impl Keys {
                 ref position,
             } => {
                 self.has_grown = false;
+                self.has_run |= lane != "source";
                 if let Some(offsets) = &mut self.offsets
                     && lane == "source"
                 {

@@ -189,7 +189,7 @@ pub struct StateSnapshot {
     waiting: BTreeMap<(KeyId, StateEntryKind, Partition), KeyId>,
     /// The record key and the due time of each deferred record that is stored in full, by position.
     bodies: BTreeMap<(Partition, Offset), (Bytes, Timestamp)>,
-    withdrawn: BTreeSet<(Partition, Offset, String)>,
+    withdrawn: BTreeMap<(Partition, Offset, String), ()>,
     /// The keys that `entries` has.
     slice: KeySlice,
     entries: BTreeMap<(Box<[u8]>, StateEntryKind, Partition), Stored>,
@@ -296,22 +296,13 @@ impl StateSnapshot {
             Ok(StateEntry::Return(id)) => {
                 return self.returns.entry(on).or_default().set(id, value);
             }
-            Ok(StateEntry::Placed) => {
-                self.unstarted.insert(on);
-                match value {
-                    Some(_) => self.placed.insert(on),
-                    None => self.placed.remove(&on),
-                };
-                put_or_remove(&mut self.placements, on, value.and_then(Placed::read));
-                return;
-            }
+            Ok(StateEntry::Placed) => return self.take_placed(on, value),
             Ok(StateEntry::Withdrawn(lane, offset)) => {
-                let record = (on, offset, lane.to_owned());
-                match value {
-                    Some(_) => self.withdrawn.insert(record),
-                    None => self.withdrawn.remove(&record),
-                };
-                return;
+                return put_or_remove(
+                    &mut self.withdrawn,
+                    (on, offset, lane.to_owned()),
+                    value.map(drop),
+                );
             }
             Ok(StateEntry::Stage) => return self.take_stage(on, value),
             Ok(StateEntry::OffsetBase) if key == OFFSET_BASE_KEY => {
@@ -337,6 +328,15 @@ impl StateSnapshot {
                 return;
             }
         };
+        self.take_of_key((of, kind, on), value, headers);
+    }
+
+    fn take_of_key(
+        &mut self,
+        (of, kind, on): (&[u8], StateEntryKind, Partition),
+        value: Option<&[u8]>,
+        headers: impl FnOnce() -> Vec<Header>,
+    ) {
         if !self.slice.includes(KeyId::of(of)) {
             return;
         }
@@ -350,6 +350,15 @@ impl StateSnapshot {
             },
         });
         put_or_remove(&mut self.entries, (of.into(), kind, on), stored);
+    }
+
+    fn take_placed(&mut self, on: Partition, value: Option<&[u8]>) {
+        self.unstarted.insert(on);
+        match value {
+            Some(_) => self.placed.insert(on),
+            None => self.placed.remove(&on),
+        };
+        put_or_remove(&mut self.placements, on, value.and_then(Placed::read));
     }
 
     fn take_stage(&mut self, on: Partition, value: Option<&[u8]>) {
@@ -392,7 +401,10 @@ impl StateSnapshot {
 
     /// Whether an operator has expedited or cancelled a record that is still in the tier with this name.
     pub fn is_withdrawn(&self, task: Partition, lane: &str, offset: Offset) -> bool {
-        !self.withdrawn.is_empty() && self.withdrawn.contains(&(task, offset, lane.to_owned()))
+        !self.withdrawn.is_empty()
+            && self
+                .withdrawn
+                .contains_key(&(task, offset, lane.to_owned()))
     }
 
     fn turns(&self) -> impl Iterator<Item = (Partition, KeyId, Turn)> {

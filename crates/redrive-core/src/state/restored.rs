@@ -10,7 +10,7 @@ use crate::state::commit_mark::{CommitMark, Parking};
 use crate::state::finished::RestoredFinished;
 use crate::state::job_slots::StoredJobSlots;
 use crate::state::loss::Lost;
-use crate::state::repartition::{Growth, Placed, PlacementCheck};
+use crate::state::repartition::{Growth, PlacementCheck};
 use crate::state::returns::StoredReturns;
 use crate::state::tail::OrderEpoch;
 use crate::state::tier_counts::TierCount;
@@ -63,23 +63,23 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// The check of the task's source records, given what the last round has stored. `is_first_start`
-    /// means that no task has recorded a position since that round.
-    pub fn take_placement(
-        &mut self,
-        placed: Option<Placed>,
-        is_first_start: bool,
-    ) -> Option<PlacementCheck> {
+    /// The check of the task's source records. Call it before the keys are taken.
+    pub fn take_placement(&mut self) -> Option<PlacementCheck> {
         let check = self.placement.take()?;
-        let is_undone = |placed: Placed| {
-            let is_reset = match (self.mark, self.lanes.first()) {
-                (Some(mark), _) => mark.growth == Growth::Unplaced && !is_first_start,
-                (None, Some(LaneStart::Committed(start))) => placed.is_undone_by_reset_to(*start),
-                (None, _) => false,
-            };
-            is_reset || placed.is_of_other_source(self.topics.first().copied().flatten())
+        let Some((keys, placed)) = self
+            .keys
+            .as_deref()
+            .and_then(|keys| Some((keys, keys.placed?)))
+        else {
+            return Some(check);
         };
-        Some(if placed.is_some_and(is_undone) {
+        let start = self.lanes.first().map_or(Offset(0), |lane| lane.offset());
+        let is_reset = match self.mark {
+            Some(mark) => mark.growth == Growth::Unplaced && !keys.has_grown,
+            None => keys.has_run && placed.is_undone_by_reset_to(start),
+        };
+        let is_mirror = placed.is_of_other_source(self.topics.first().copied().flatten());
+        Some(if is_reset || is_mirror {
             check.unplaced()
         } else {
             check

@@ -50,10 +50,7 @@ pub(super) fn decode(
         Err(bad) => return bad_control_header(Lane::Replay, record, replay_position, &bad, cx),
     };
     // The command has chosen this task before the key moved.
-    let is_new = matches!(
-        kind,
-        ReplayKind::Replay | ReplayKind::Edit | ReplayKind::Import
-    );
+    let is_new = !matches!(kind, ReplayKind::Expedite | ReplayKind::Cancel(_));
     if is_new
         && task
             .order
