@@ -49,7 +49,7 @@ impl Drawn {
                 }
                 Simulated::CancelDeferred(..)
                 | Simulated::Resend(_)
-                | Simulated::Rewind(_)
+                | Simulated::Reset(..)
                 | Simulated::Compact
                 | Simulated::Retention
                 | Simulated::CheckReports(_) => {}
