@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{
-    Case, CaseChangeInfo, CaseId, CaseIndex, EDIT_NOTE, Holder, Receipt, State, Step,
+    Case, CaseChangeInfo, CaseId, CaseIndex, EDIT_NOTE, Holder, MOVED_NOTE, Receipt, State, Step,
 };
 use redrive_core::operator::control::Trace;
 use redrive_core::operator::wording::Wording;
@@ -269,12 +269,7 @@ impl CaseWriter<'_> {
             }
             Disposition::Drop(Dropped::Withdrawn) => {
                 let detail = match case {
-                    _ if self
-                        .keys
-                        .is_elsewhere(self.partition, &settled.envelope, self.policy) =>
-                    {
-                        "its key is in another task; repeat the replay".to_owned()
-                    }
+                    _ if self.has_moved(&settled.envelope) => MOVED_NOTE.to_owned(),
                     _ if imported => "it is there already".to_owned(),
                     Some(case) if case.state_at(self.now) > State::Open => {
                         format!("its case is {}", self.wording.describe(case, self.now))
@@ -301,6 +296,13 @@ impl CaseWriter<'_> {
             | Disposition::Answered(_) => return None,
         };
         Some(result)
+    }
+
+    /// Whether the key or the case of a replay is in another task.
+    fn has_moved(&self, envelope: &Envelope) -> bool {
+        self.keys
+            .is_elsewhere(self.partition, envelope, self.policy)
+            || replayed_case(envelope).is_some_and(|id| self.index.moved_to(&id).is_some())
     }
 
     fn write_step(&mut self, step: &Step) {

@@ -13,6 +13,7 @@ mod fit;
 pub mod group;
 pub mod import;
 pub(crate) mod key_heads;
+mod key_tasks;
 mod no_call;
 mod payload_ref;
 pub mod record_reader;

@@ -467,6 +467,11 @@ impl Search<'_> {
                 }
             })?,
         }
+        // A case that has moved has its steps in several tasks.
+        let mut seen = BTreeSet::new();
+        steps.retain(|(_, step)| {
+            seen.insert((step.id.clone(), step.case.version, step.case.opened))
+        });
         let steps = steps.iter().map(|(_, step)| step);
         for (step, entry) in steps.clone().zip(reader.timeline(steps)?) {
             for (id, evidence) in &mut self.found {

@@ -105,8 +105,8 @@ fn a_key_that_moves_to_a_new_partition_continues_at_lower_offsets() {
         ends(&text, 0, "topics grow --partitioner java");
     });
     assert_eq!(
-        incident.json(1, "dlq replay --all --verified")["left_out"],
-        json!({ "moved": 1 })
+        incident.json(0, "dlq replay --all --verified")["left_out"],
+        json!({})
     );
     send(&incident, 1, "d3");
     assert_handled(&incident, "d1 d3");

@@ -1,7 +1,8 @@
 //! Cases: the workflow state of each dead letter.
 //!
 //! This module defines the states, the changes that operators may make, the [entries](Step) of the
-//! cases topic and a task's [in-memory index](CaseIndex). The engine decides when a change is
+//! cases topic and a task's [in-memory index](CaseIndex), and how cases [move](CaseMoves) between
+//! tasks. The engine decides when a change is
 //! written.
 
 use std::fmt;
@@ -15,10 +16,14 @@ use crate::time::Timestamp;
 mod change;
 mod entry;
 mod index;
+mod moves;
+mod placement;
 
 pub use change::Change;
 pub use entry::{CaseChangeInfo, EDIT_NOTE, Receipt, Step};
 pub use index::{CaseIndex, Count, Tally};
+pub use moves::{CaseBatch, CaseMove, CaseMoves, case_of, placing_key};
+pub use placement::{CasePlacement, CasePlacements, MOVED_NOTE};
 
 pub use crate::record::case_id::CaseId;
 pub use crate::state::case_floor::CaseFloor;

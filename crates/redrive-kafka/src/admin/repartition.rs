@@ -1,4 +1,4 @@
-//! The transactional producer that repartitions the state topic.
+//! The transactional producer that repartitions the state topic and the cases topic.
 
 use std::thread;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use crate::fail_point;
 use crate::operator::group_info::PAUSE;
 use crate::operator::transactional::CommandProducer;
 use crate::transaction::producer::{RecordContent, SendError, TransactionCallError};
+use redrive_core::record::position::TopicName;
 use redrive_core::state::repartition::Put;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -16,28 +17,30 @@ use redrive_topology::model::{Kafka, Pipeline};
 /// brokers' default maximum.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Writes the state topic while no task has an owner.
-pub struct RepartitionWriter<'a> {
-    topic: &'a str,
+/// Writes the topics of the tasks while none has an owner.
+pub struct RepartitionWriter {
     producer: CommandProducer,
 }
 
-impl<'a> RepartitionWriter<'a> {
+impl RepartitionWriter {
     /// Fences any other repartitioning of the pipeline and ends its open transaction.
-    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, OpsError> {
+    pub fn open(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, OpsError> {
         let id = format!("{}.grow", pipeline.group);
         let mut patient = pipeline.clone();
         patient.policy.flow.transaction_timeout =
             TRANSACTION_TIMEOUT.max(pipeline.policy.flow.transaction_timeout);
         Ok(Self {
-            topic: pipeline.state.name.as_str(),
             producer: CommandProducer::open(kafka, &patient, id, "repartition-producer")?,
         })
     }
 
     /// Writes all entries atomically. The writer is unusable after an error.
-    pub fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), OpsError> {
-        let trouble = |trouble: TransactionCallError| self.refused(trouble.into_detail());
+    pub fn write(
+        &self,
+        topic: &TopicName,
+        puts: impl IntoIterator<Item = Put>,
+    ) -> Result<(), OpsError> {
+        let trouble = |trouble: TransactionCallError| refused(topic, trouble.into_detail());
         let producer = self.producer.ready()?;
         producer.begin().map_err(trouble)?;
         fail_point!(AfterBegin);
@@ -57,10 +60,10 @@ impl<'a> RepartitionWriter<'a> {
                 value: value.as_deref(),
                 headers: &headers.into(),
             };
-            while let Err(error) = producer.send(self.topic, Some(partition), index, content) {
+            while let Err(error) = producer.send(topic.as_str(), Some(partition), index, content) {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),
-                    SendError::Failed(code) => return Err(self.refused(code.to_string())),
+                    SendError::Failed(code) => return Err(refused(topic, code.to_string())),
                 }
             }
         }
@@ -69,9 +72,9 @@ impl<'a> RepartitionWriter<'a> {
         fail_point!(BeforeCommit);
         producer.commit(&CancelFlag::default()).map_err(trouble)
     }
+}
 
-    fn refused(&self, detail: String) -> OpsError {
-        let topic = self.topic.to_owned();
-        AdminError::Refused { topic, detail }.into()
-    }
+fn refused(topic: &TopicName, detail: String) -> OpsError {
+    let topic = topic.to_string();
+    AdminError::Refused { topic, detail }.into()
 }

@@ -20,7 +20,7 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::reader::range_reader::{RangeReader, Stop, stays_open};
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
-use redrive_core::operator::case::{CaseFloor, CaseIndex, Step};
+use redrive_core::operator::case::CaseIndex;
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
@@ -265,19 +265,9 @@ impl CaseLoaderLoop {
             // below these end offsets.
             let ranges = logs.settled(topic, &self.cases.keys().copied().collect::<Vec<_>>())?;
             logs.read(&ranges, |partition, record| {
-                if let Some(floor) = CaseFloor::read(record.key.as_deref(), record.value.as_deref())
-                {
-                    indexes.entry(partition).or_default().raise_floor(floor);
-                }
-                if let Some(step) = record
-                    .key
-                    .and_then(|key| Step::read(&key, record.value.as_ref()))
-                {
-                    indexes
-                        .entry(partition)
-                        .or_default()
-                        .set(&step.id, &step.case);
-                }
+                let key = record.key.as_deref().unwrap_or_default();
+                let index = indexes.entry(partition).or_default();
+                index.take_entry(partition, key, record.value.as_ref());
                 ControlFlow::Continue(())
             })?;
         }

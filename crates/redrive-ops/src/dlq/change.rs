@@ -214,7 +214,7 @@ pub fn prepare_changes(
     let mut requests = Vec::new();
     let mut named = NamedCases::default();
     CaseReader::new(client).scan(&filter, |letter| {
-        let task = letter.place.partition;
+        let task = letter.task;
         named.add(&filter, task, &letter.id);
         let missing = if counts {
             skip_unapplied(&mut versions, &letter)
@@ -223,7 +223,7 @@ pub fn prepare_changes(
         };
         requests.push(PreparedRequest {
             then: missing,
-            is_maybe_overtaken: unknown.contains(&(task, letter.place.offset)),
+            is_maybe_overtaken: unknown.contains(&(letter.place.partition, letter.place.offset)),
             ..prepared(task, &letter.id, &letter.case)
         });
         ControlFlow::Continue(())
@@ -308,7 +308,7 @@ fn skip_unapplied(versions: &mut Versions<'_>, letter: &DeadLetter) -> Option<Co
     let (key, version) = versions.key_of(letter)?;
     let to = version?;
     let is_unapplied = versions
-        .applied(&key, letter.place.partition)
+        .applied(&key, letter.task)
         .is_none_or(|(_, applied)| applied.version < to);
     is_unapplied.then_some(Command::SkipVersions { key, to })
 }

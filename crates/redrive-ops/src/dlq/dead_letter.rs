@@ -4,8 +4,9 @@ use std::str::FromStr;
 
 use crate::dlq::tails::Overtaken;
 use crate::record::{header, origin_of, parsed, text};
+use redrive_core::admission::OVERTAKEN;
 use redrive_core::failure::foreign::ForeignSystem;
-use redrive_core::operator::case::{Case, CaseId, State};
+use redrive_core::operator::case::{Case, CaseId, State, case_of};
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::{self, name};
 use redrive_core::record::history::History;
@@ -13,6 +14,7 @@ use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::redact::{DecodedParts, Redacted, Redaction, Redactor};
+use redrive_core::state::tail::Place;
 use redrive_core::time::Timestamp;
 
 /// A record with redrive's headers, any of which may be missing.
@@ -20,8 +22,10 @@ use redrive_core::time::Timestamp;
 pub struct DeadLetter {
     /// Where the record was read.
     pub(crate) place: Origin,
-    /// The partition of `place`, unless that is in one of many source topics.
+    /// The task that has its case or its key. Unless it [has moved](Self::move_to), that is the partition
+    /// of `place`, or of its copy in the input topic.
     pub(crate) task: Partition,
+    pub(super) has_moved: bool,
     pub(crate) record: Record,
     pub id: CaseId,
     pub(crate) case: Case,
@@ -48,25 +52,13 @@ impl DeadLetter {
     /// Starts with an open case. A record without origin headers is its own origin.
     pub(crate) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
         let place = origin_of(topic, partition, &record);
-        let origin = || {
-            let topic = TopicName::new(text(&record, &name::ORIGIN_TOPIC)?);
-            let partition = parsed(&record, &name::ORIGIN_PARTITION)?;
-            let offset = parsed(&record, &name::ORIGIN_OFFSET)?;
-            Some(Origin {
-                topic,
-                partition: Partition(partition),
-                offset: Offset(offset),
-            })
-        };
-        let id = parsed(&record, &name::CASE).unwrap_or_else(|| CaseId {
-            origin: origin().unwrap_or_else(|| place.clone()),
-            number: 1,
-        });
+        let id = case_of(topic, partition, &record);
         let born = parsed(&record, &name::ORIGIN_TIMESTAMP)
             .map_or(record.timestamp, Timestamp::from_millis);
         Self {
             place,
             task: partition,
+            has_moved: false,
             id,
             case: Case::open(record.timestamp, born),
             failed_at: record.timestamp,
@@ -151,6 +143,27 @@ impl DeadLetter {
             self.failed_at = self.failed_at.min(self.case.born);
         }
         self
+    }
+
+    /// A round of repartitioning has given its key to `task`, or taken it from there for a time.
+    pub(super) const fn move_to(&mut self, task: Partition) {
+        self.task = task;
+        self.has_moved = true;
+    }
+
+    /// Its place in the order of its task. That says nothing about what other tasks have handled.
+    pub(super) fn order_place(&self) -> Option<Place> {
+        if self.has_moved {
+            return None;
+        }
+        self.parsed(&name::ORDER_PLACE)
+    }
+
+    /// Whether its record arrived after a later one of its key had been handled in another task.
+    pub(super) fn arrived_overtaken(&self) -> bool {
+        [name::REASON, name::FIRST_REASON]
+            .iter()
+            .any(|name| self.parsed(name) == Some(OVERTAKEN))
     }
 
     /// Like `orders/3/17@1700000000000`, the same in every tier. The timestamp tells the source record

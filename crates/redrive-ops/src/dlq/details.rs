@@ -89,7 +89,7 @@ impl CaseReader<'_> {
         self.mark_overtaken(letter.as_mut_slice());
         if let Some(letter) = &letter {
             // Another task can have this id for a record of a recreated topic.
-            steps.retain(|(task, step)| *task == letter.task || step.id != letter.id);
+            steps.retain(|(task, step)| *task == letter.place.partition || step.id != letter.id);
         } else if !choice.is_empty() {
             return Err(DlqError::NotFound(format!(
                 "no dead letter of case `{id}` matches the filter\nhint: redrive dlq ls '{id}'"
@@ -141,9 +141,7 @@ impl CaseReader<'_> {
         // The key's versions are hidden if the version of the record is masked.
         let is_shown = line.as_ref().is_some_and(|line| line.version.is_some());
         let keyed = match &letter {
-            Some(letter) if is_shown => versions
-                .key_of(letter)
-                .map(|(key, _)| (key, letter.place.partition)),
+            Some(letter) if is_shown => versions.key_of(letter).map(|(key, _)| (key, letter.task)),
             Some(_) | None => None,
         };
         let (applied, attempted) = keyed.map_or((None, None), |(key, task)| {

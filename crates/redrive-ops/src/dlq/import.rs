@@ -18,6 +18,7 @@ use crate::control::ControlResult;
 use crate::dlq::dead_letter::{DeadLetter, origin_headers};
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::fit;
+use crate::dlq::key_tasks::KeyTasks;
 use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{self, BATCH_BYTES, generate_id, weight};
 use crate::dlq::select::{CaseReader, DlqSource};
@@ -67,6 +68,9 @@ pub struct ImportSummary {
     /// Messages for the first records that failed or were dropped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<String>,
+    /// Whether a task has dropped a record because its key had just moved.
+    #[serde(skip)]
+    has_moved: bool,
 }
 
 impl ImportSummary {
@@ -76,7 +80,7 @@ impl ImportSummary {
     }
 
     pub fn has_failed(&self) -> bool {
-        self.results.contains_key(ReplayResult::Failed.as_str())
+        self.has_moved || self.results.contains_key(ReplayResult::Failed.as_str())
     }
 }
 
@@ -85,6 +89,7 @@ struct TaskAssigner<'a> {
     client: &'a PipelineClient,
     tasks: NonZeroU32,
     versions: Versions<'a>,
+    key_tasks: KeyTasks,
     indexes: BTreeMap<Partition, CaseIndex>,
     counts: ImportSummary,
 }
@@ -190,6 +195,7 @@ pub fn run(
             .results
             .insert(ControlResult::Queued.as_str(), queued);
     }
+    counts.has_moved = results.moved > 0;
     counts.troubles = results.troubles;
     Ok(counts)
 }
@@ -210,6 +216,7 @@ fn assign_tasks(
         client,
         tasks,
         versions: Versions::read(client)?,
+        key_tasks: KeyTasks::read(client)?,
         indexes: BTreeMap::new(),
         counts: ImportSummary::default(),
     };
@@ -219,7 +226,7 @@ fn assign_tasks(
     // The cases topic has no entry for dead letters that predate cases.
     let open = FilterArgs::default().read(&[State::Open], client.now())?;
     reader.scan(&open, |letter| {
-        know(letter.place.partition, &letter.id, &letter.case);
+        know(letter.task, &letter.id, &letter.case);
         ControlFlow::Continue(())
     })?;
     let mut take = |location: &str, mut letter: DeadLetter| {
@@ -318,6 +325,12 @@ impl TaskAssigner<'_> {
     /// replaced by the next free one.
     fn task_of(&mut self, letter: &mut DeadLetter) -> Option<Partition> {
         let task = self.place(letter);
+        // With one `source`, an id names one case, also if that has not followed its key.
+        let is_unique = self.client.pipeline.policy.sources.is_none();
+        let indexes = self.indexes.iter();
+        let numbering = indexes.filter(|(other, _)| is_unique || **other == task);
+        let highest = numbering.map(|(_, index)| index.highest(&letter.id.origin));
+        let highest = highest.max().unwrap_or(0);
         let index = self.indexes.entry(task).or_default();
         let why = if letter.case.state.is_finished() {
             Some("finished")
@@ -337,15 +350,18 @@ impl TaskAssigner<'_> {
             .id
             .number
             .min(HIGHEST_NUMBER)
-            .max(index.highest(&letter.id.origin).saturating_add(1));
+            .max(highest.saturating_add(1));
         index.set(&letter.id, &letter.case);
         self.counts.sent += 1;
         Some(task)
     }
 
-    /// The task whose guard knows the key. Otherwise the one that the copier would choose, the source
+    /// The task that has the key since a growth, or whose guard knows it. Otherwise the one that the copier would choose, the source
     /// partition of the record, or the partition of its key.
     fn place(&mut self, letter: &DeadLetter) -> Partition {
+        if let Some(home) = self.key_tasks.of(letter, &self.client.pipeline.policy) {
+            return home;
+        }
         let origin = &letter.id.origin;
         let kept = Partition((origin.partition.0.unsigned_abs() % self.tasks).cast_signed());
         let by_key = letter

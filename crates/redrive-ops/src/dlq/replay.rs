@@ -183,6 +183,11 @@ impl ReplayOptions {
         self.force_version || self.send_overtaken && order.stops_overtaken_replays()
     }
 
+    /// Under any order, `--send-overtaken` sends a record that arrived overtaken.
+    fn forces(&self, letter: &DeadLetter, order: &OrderPolicy) -> bool {
+        self.is_forced(order) || self.send_overtaken && letter.arrived_overtaken()
+    }
+
     /// The flags that another replay of the same records needs too.
     pub fn confirmations(&self) -> impl Iterator<Item = &'static str> {
         let flags = [

@@ -8,21 +8,25 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
-use crate::dlq::tails::Marker;
+use crate::dlq::tails::{Marker, Overtaken};
 use crate::error::DlqError;
 use crate::ranges;
 use redrive_core::failure::foreign::ForeignSystem;
-use redrive_core::operator::case::{Case, CaseId, CaseIndex, State, Step};
+use redrive_core::operator::case::{Case, CaseId, State, Step};
 use redrive_core::record::position::{OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
 
+mod changes;
 mod deleted;
 mod duplicates;
+mod history;
 mod named;
 mod page;
 pub(super) mod stopping;
 
+use changes::CaseChanges;
 use duplicates::SeenCases;
+use history::History;
 pub(super) use named::NamedCases;
 pub use page::{Cursor, Page};
 
@@ -44,18 +48,9 @@ pub enum DlqSource {
 pub(super) struct FoundCase {
     /// Its id in full.
     pub(super) ids: BTreeSet<CaseId>,
-    /// Includes the other cases of its origin.
+    /// Includes the other cases of its origin. Each step has the partition of its dead letter.
     pub(super) history: Vec<(Partition, Step)>,
     pub(super) letter: Option<DeadLetter>,
-}
-
-/// What was read from the cases topic, by task.
-#[derive(Debug, Default)]
-struct CaseChanges {
-    /// The cases that changed after they were opened.
-    indexes: BTreeMap<Partition, CaseIndex>,
-    /// The time of the oldest first step. The first step of an older dead letter is missing.
-    oldest: BTreeMap<Partition, Timestamp>,
 }
 
 /// What completes a dead letter, besides its case.
@@ -268,7 +263,16 @@ impl<'a> CaseReader<'a> {
                 .iter()
                 .filter_map(|range| cases.get(&range.partition).cloned())
                 .collect();
-            self.steps(&of_them, |task, step| changed.take(task, &step))?;
+            self.client
+                .logs
+                .read_all(&of_them, |task, record| changed.take(task, &record))?;
+            if changed.has_moves() {
+                let others = cases.values().filter(|range| !of_them.contains(range));
+                let others = Vec::from_iter(others.cloned());
+                self.client
+                    .logs
+                    .read_all(&others, |task, record| changed.take_moved(task, &record))?;
+            }
             self.letters(together, |letter| {
                 if RecordReader::new(self.client).matches_record(filter, &letter)
                     && let Some(letter) =
@@ -328,17 +332,26 @@ impl<'a> CaseReader<'a> {
         })?)
     }
 
-    /// The steps of all cases that share an origin with these, in order and with their tasks.
+    /// The steps of all cases that share an origin with these, in order and with the partitions of their
+    /// dead letters.
     pub(crate) fn history<'c>(
         &self,
         cases: impl IntoIterator<Item = &'c CaseId>,
     ) -> Result<Vec<(Partition, Step)>, DlqError> {
+        Ok(self.read_history(cases)?.into_steps())
+    }
+
+    fn read_history<'c>(
+        &self,
+        cases: impl IntoIterator<Item = &'c CaseId>,
+    ) -> Result<History, DlqError> {
         let cases = BTreeSet::from_iter(cases);
+        let mut history = History::default();
         if cases.is_empty() {
-            return Ok(Vec::new());
+            return Ok(history);
         }
         let origins: BTreeSet<_> = cases.iter().map(|id| &id.origin).collect();
-        // A record never changes partition, but an imported one may be in any. With `sources`, an
+        // A case is in the partition of its record, unless it was imported or has moved. With `sources`, an
         // origin says nothing about the task, and several tasks can have it.
         let has_sources = self.client.pipeline.policy.sources.is_some();
         let is_likely = |range: &OffsetRange| {
@@ -349,19 +362,15 @@ impl<'a> CaseReader<'a> {
         };
         let (likely, others): (Vec<_>, Vec<_>) =
             self.case_ranges()?.into_iter().partition(is_likely);
-        let mut found: Vec<(Partition, Step)> = Vec::new();
         for ranges in [likely, others] {
-            self.steps(&ranges, |task, step| {
-                if origins.contains(&step.id.origin) {
-                    found.push((task, step));
-                }
+            self.client.logs.read_all(&ranges, |task, record| {
+                history.take(task, &record, |id| origins.contains(&id.origin));
             })?;
-            let seen: BTreeSet<&CaseId> = found.iter().map(|(_, step)| &step.id).collect();
-            if cases.is_subset(&seen) {
+            if history.is_complete(&cases) {
                 break;
             }
         }
-        Ok(found)
+        Ok(history)
     }
 
     pub(crate) fn steps(
@@ -424,6 +433,9 @@ impl<'a> CaseReader<'a> {
     ) -> Option<DeadLetter> {
         let task = letter.place.partition;
         let written = letter.record.timestamp;
+        if let Some(home) = changed.task_of(&letter) {
+            letter.move_to(home);
+        }
         if let Some(case) = changed.case(&letter) {
             letter.case = Case {
                 opened: letter.case.opened,
@@ -436,6 +448,9 @@ impl<'a> CaseReader<'a> {
             && lookups.payload_refs.is_gone(&letter).unwrap_or(false);
         if !filter.matches_case(&letter.case, letter.is_lost) {
             return None;
+        }
+        if self.is_own() && letter.awaits_replay() && letter.arrived_overtaken() {
+            letter.overtaken = Some(Overtaken::Yes);
         }
         if let Some(marker) = &mut lookups.marker {
             marker.mark(&mut letter);
@@ -451,8 +466,8 @@ impl<'a> CaseReader<'a> {
             && letter.id.number > policy.max_replays;
         letter.is_history_lost = self.is_own()
             && letter.case.state.awaits_person()
-            && match changed.oldest.get(&task) {
-                Some(oldest) => written < *oldest,
+            && match changed.oldest(task) {
+                Some(oldest) => written < oldest,
                 None => !self
                     .client
                     .logs
@@ -463,28 +478,6 @@ impl<'a> CaseReader<'a> {
             self.client.read_warnings.note_history_lost(task, written);
         }
         Some(letter)
-    }
-}
-
-impl CaseChanges {
-    fn case(&self, letter: &DeadLetter) -> Option<Case> {
-        self.indexes.get(&letter.place.partition)?.case(&letter.id)
-    }
-
-    /// Accepts steps in any order.
-    fn take(&mut self, task: Partition, Step { id, case, .. }: &Step) {
-        if case.version == 1 {
-            keep_oldest(&mut self.oldest, task, case.opened);
-        }
-        if case.version > 1 || case.state != State::Open {
-            let index = self.indexes.entry(task).or_default();
-            if index
-                .case(id)
-                .is_none_or(|known| known.version < case.version)
-            {
-                index.set(id, case);
-            }
-        }
     }
 }
 

@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::key_tasks::may_have_grown;
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
 use redrive_core::config::policy::OrderPolicy;
@@ -19,7 +20,7 @@ use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::StateEntry;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
-use redrive_core::state::tail::{OrderEpoch, Place, Standing, Tail, standing};
+use redrive_core::state::tail::{OrderEpoch, Standing, Tail, standing};
 use redrive_kafka::client::random;
 
 /// Whether a later record of its key may have taken effect, as far as a list can tell.
@@ -100,7 +101,10 @@ impl Tails {
             return Ok(tails);
         }
         let mut ranges = client.logs.ranges(&pipeline.state.name)?;
-        ranges.retain(|range| tasks.contains(&range.partition));
+        // A stop may have moved to a task that has no dead letters.
+        if !order.is_strict() || !may_have_grown(client)? {
+            ranges.retain(|range| tasks.contains(&range.partition));
+        }
         let marks = client
             .logs
             .committed(&pipeline.source, tasks.iter().copied())?;
@@ -121,7 +125,7 @@ impl Tails {
 
     /// The offset of a record and its standing. `None` if the source must be searched.
     pub(super) fn judge(&self, letter: &DeadLetter, key: &[u8]) -> Option<(Offset, Tracked)> {
-        let place: Place = letter.parsed(&name::ORDER_PLACE)?;
+        let place = letter.order_place()?;
         let epoch = self.epochs.get(&letter.task).copied();
         let tail = self.tails.get(&(letter.task, self.hasher.hash(key)));
         let tracked = match standing(Some(place), epoch, tail, None) {
@@ -175,7 +179,7 @@ impl<'a> Marker<'a> {
     }
 
     pub(super) fn mark(&mut self, letter: &mut DeadLetter) {
-        if !letter.awaits_replay() || self.tails.is_stop(letter) {
+        if !letter.awaits_replay() || letter.arrived_overtaken() || self.tails.is_stop(letter) {
             return;
         }
         letter.overtaken = match self.versions.order_key(letter) {
@@ -254,6 +258,14 @@ mod tests {
         assert_eq!(judged("busy", "7/9"), Some(Tracked::Overtaken));
         assert_eq!(judged("healed", "7/9"), Some(Tracked::Overtaken));
         assert_eq!(judged("k", "6/5"), None);
+    }
+
+    #[test]
+    fn no_tail_covers_a_dead_letter_whose_key_has_been_in_another_task() {
+        let tails = tails(OrderMode::Key, vec![tail("k", 5)]);
+        let mut letter = letter("7/5", "s/0/1#1");
+        letter.move_to(TASK);
+        assert_eq!(tails.judge(&letter, b"k"), None);
     }
 
     #[test]

@@ -127,7 +127,7 @@ impl Decisions {
                 evidence.add_withdrawal(*task, Cause::GivenUp, copy);
             }
         }
-        mirror.each(&pipeline.dead_letter.name, None, |task, letter| {
+        mirror.each_letter(|task, letter| {
             evidence.add_letter(task, letter);
         })?;
         let mut decisions = evidence.into_decisions();

@@ -11,6 +11,7 @@ use super::liveness::is_mirrormakers;
 use crate::client::PipelineClient;
 use crate::ranges;
 use redrive_core::config::policy::Policy;
+use redrive_core::operator::case::{CasePlacement, CasePlacements, case_of};
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::headers::report::RETURN;
@@ -356,6 +357,26 @@ impl<'a> Mirror<'a> {
     ) -> Result<(), OpsError> {
         let ranges = ranges::since(&self.client.logs, self.log(topic).to_vec(), since)?;
         self.client.logs.read_all(&ranges, take)
+    }
+
+    /// Passes each dead letter to `take`, with the task that has its case.
+    pub(super) fn each_letter(
+        &self,
+        mut take: impl FnMut(Partition, Record),
+    ) -> Result<(), OpsError> {
+        let pipeline = &self.client.pipeline;
+        let mut placements = CasePlacements::default();
+        self.each(&pipeline.cases.name, None, |on, entry| {
+            let key = entry.key.as_deref().unwrap_or_default();
+            if let Some(placement) = CasePlacement::read(key, entry.value.as_deref()) {
+                placements.take(on, entry.offset, placement);
+            }
+        })?;
+        let topic = &pipeline.dead_letter.name;
+        self.each(topic, None, |on, letter| {
+            let moved = placements.task_of(&case_of(topic, on, &letter), on);
+            take(moved.unwrap_or(on), letter);
+        })
     }
 
     /// The last record in each range that has any. Transaction markers and aborted records can follow it.

@@ -68,7 +68,7 @@ impl Results {
         })?;
         let mut letters = BTreeSet::<CaseId>::new();
         let mut ended = BTreeMap::new();
-        mirror.each(&pipeline.dead_letter.name, None, |task, record| {
+        mirror.each_letter(|task, record| {
             ids.add_copy(policy, &record);
             results.take_letter(policy, &record);
             let case = parsed::<CaseId>(&record, &name::CASE);

@@ -130,7 +130,7 @@ impl StoppingLetters {
                 found.0.entry((task, stop.case.origin)).or_default();
             }
         }
-        mirror.each(&pipeline.dead_letter.name, None, |task, letter| {
+        mirror.each_letter(|task, letter| {
             let Some(CaseId { origin, number }) = parsed(&letter, &name::CASE) else {
                 return;
             };

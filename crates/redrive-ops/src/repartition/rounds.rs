@@ -107,6 +107,7 @@ impl Rounds<'_> {
                 survey => survey?,
             };
             if plan.step == Step::Round {
+                self.tasks.read_cases(plan.homes.layout())?;
                 plan = self.round()?;
             }
             let is_placed = !plan.has_limits();

@@ -17,7 +17,7 @@ use crate::repair;
 use redrive_core::config::sources::Placement;
 use redrive_core::operator::case::CaseId;
 use redrive_core::operator::control::{self, Command, Decision};
-use redrive_core::record::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::repartition::{
     Homes, KeySlice, Layout, Put, STAGE_KEY, Stage, StateSnapshot, reopening_entry, return_copies,
 };
@@ -56,7 +56,9 @@ pub(super) struct Tasks<'a> {
     started: u32,
     has_workers: bool,
     /// Fences other runs. It exists once [`Self::close`] is called, before which nothing is written.
-    writer: Option<RepartitionWriter<'a>>,
+    writer: Option<RepartitionWriter>,
+    /// What the last round has read of the cases.
+    cases: Option<CaseMover>,
 }
 
 #[must_use]
@@ -84,6 +86,7 @@ impl<'a> Tasks<'a> {
             started: 0,
             has_workers: false,
             writer: None,
+            cases: None,
         };
         tasks.refresh()?;
         Ok(tasks)
@@ -249,6 +252,13 @@ impl<'a> Tasks<'a> {
         Ok(report)
     }
 
+    /// Reads the cases while the tasks still run, so that a round has little left to read.
+    pub(super) fn read_cases(&mut self, layout: Layout) -> Result<(), RepartitionError> {
+        let cases = CaseMover::read(self.cases.take(), &self.logs, self.pipeline, layout)?;
+        self.cases = Some(cases);
+        Ok(())
+    }
+
     /// Moves the state and the cases of the keys. The tasks stay closed until [`Self::start`].
     pub(super) fn move_keys(
         &mut self,
@@ -264,12 +274,12 @@ impl<'a> Tasks<'a> {
         }
         let moving = Stage::Moving(layout.partitioner, layout.partitions);
         self.write(layout.all().map(|task| stage(task, moving)))?;
-        let mut cases = CaseMover::read(self, homes)?;
+        let mut cases = CaseMover::read(self.cases.take(), &self.logs, self.pipeline, layout)?;
         let mut stops = Vec::new();
         let mut report = RepartitionReport::default();
         self.each_slice(|state| {
             let order = &self.pipeline.policy.order;
-            let case_home = |case: &CaseId| cases.home_of(case);
+            let case_home = |case: &CaseId| cases.home_of(case, homes);
             let moves = state.plan_moves(order, homes, self.placement(), &case_home);
             self.write_in_batches(moves.map(|of_key| {
                 report.count(&of_key);
@@ -280,7 +290,8 @@ impl<'a> Tasks<'a> {
         for (case, task) in stops {
             cases.follow(case, task);
         }
-        cases.write(self)?;
+        cases.write(self, &self.logs, homes, (self.request.clocks)().wall)?;
+        self.cases = Some(cases);
         self.write_in_batches(return_copies(&self.state, layout.partitions).map(|put| vec![put]))?;
         Ok(report)
     }
@@ -296,6 +307,14 @@ impl<'a> Tasks<'a> {
         &self,
         groups: impl Iterator<Item = Vec<Put>>,
     ) -> Result<(), RepartitionError> {
+        self.write_batches_to(&self.pipeline.state.name, groups)
+    }
+
+    pub(super) fn write_batches_to(
+        &self,
+        topic: &TopicName,
+        groups: impl Iterator<Item = Vec<Put>>,
+    ) -> Result<(), RepartitionError> {
         let mut puts = Vec::new();
         let mut bytes = 0;
         for group in groups {
@@ -303,11 +322,11 @@ impl<'a> Tasks<'a> {
             bytes += values.map(Bytes::len).sum::<usize>();
             puts.extend(group);
             if puts.len() >= TRANSACTION_LIMITS.0 || bytes >= TRANSACTION_LIMITS.1 {
-                self.write(puts.drain(..))?;
+                self.write_to(topic, puts.drain(..))?;
                 bytes = 0;
             }
         }
-        self.write(puts)
+        self.write_to(topic, puts)
     }
 
     /// Reads the state again for each part of the keys.
@@ -395,9 +414,17 @@ impl<'a> Tasks<'a> {
     }
 
     fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), RepartitionError> {
+        self.write_to(&self.pipeline.state.name, puts)
+    }
+
+    fn write_to(
+        &self,
+        topic: &TopicName,
+        puts: impl IntoIterator<Item = Put>,
+    ) -> Result<(), RepartitionError> {
         let mut puts = puts.into_iter().peekable();
         match &self.writer {
-            Some(writer) if puts.peek().is_some() => Ok(writer.write(puts)?),
+            Some(writer) if puts.peek().is_some() => Ok(writer.write(topic, puts)?),
             Some(_) | None => Ok(()),
         }
     }

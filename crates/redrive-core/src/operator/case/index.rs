@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Case, CaseFloor, CaseId, Holder, State};
-use crate::record::position::Origin;
+use bytes::Bytes;
+
+use super::{Case, CaseFloor, CaseId, CasePlacement, Holder, State, Step};
+use crate::record::position::{Origin, Partition};
 use crate::state::case_floor::LEAST_FLOOR;
 use crate::state::compact::{CompactMap, Pack, Reader, Unpack, Writer};
 use crate::time::Timestamp;
@@ -13,6 +15,10 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaseIndex {
     slots: CompactMap<CaseId, IndexedCase>,
+    /// The cases that have left, each with its new task and the time of the move.
+    departed: CompactMap<CaseId, (Partition, Timestamp)>,
+    /// The cases whose dead letters are in other partitions, each with that and the time of the move.
+    arrived: CompactMap<CaseId, (Partition, Timestamp)>,
     holders: Vec<Holder>,
     /// The count and earliest opening time per kind, so that a tally need not scan all cases.
     kinds: BTreeMap<CaseGroup, (u64, Seconds)>,
@@ -45,6 +51,8 @@ pub struct Count {
 struct IndexedCase {
     state: State,
     by_reference: bool,
+    /// Its dead letter is in another partition.
+    has_arrived: bool,
     version: u32,
     opened: Seconds,
     changed: Seconds,
@@ -71,6 +79,31 @@ impl CaseIndex {
     /// About how much memory a case takes.
     pub const BYTES_PER_CASE: usize = 40;
 
+    /// Takes the next record of the cases partition of `task`.
+    pub fn take_entry(&mut self, task: Partition, key: &[u8], value: Option<&Bytes>) {
+        let bytes = value.map(|value| &value[..]);
+        if let Some(step) = Step::read(key, value) {
+            // A worker of an earlier release does not know that a case has left.
+            if self.moved_to(&step.id).is_none() {
+                self.set(&step.id, &step.case);
+            }
+        } else if let Some(placement) = CasePlacement::read(key, bytes) {
+            self.place(task, &placement);
+        } else if let Some(floor) = CaseFloor::read(Some(key), bytes) {
+            self.raise_floor(floor);
+        }
+    }
+
+    /// The task to which a case has moved from this one.
+    pub fn moved_to(&self, id: &CaseId) -> Option<Partition> {
+        self.departed.get(id).map(|(task, _)| task)
+    }
+
+    /// The partition of the dead letter of a case, unless that is this task's.
+    pub fn letter_of(&self, id: &CaseId) -> Option<Partition> {
+        self.arrived.get(id).map(|(letter, _)| letter)
+    }
+
     /// Returns a case, with its timestamps truncated to seconds.
     pub fn case(&self, id: &CaseId) -> Option<Case> {
         self.slots.get(id).map(|slot| self.unpack(&slot))
@@ -85,7 +118,10 @@ impl CaseIndex {
         };
         let last = self.of_origin_from(&first).last();
         let floor = self.floor.map_or(0, |floor| floor.0);
-        last.map_or(0, |(id, _)| id.number).max(floor)
+        let departed = self.departed.iter_from(&first).map(|(id, _)| id);
+        let departed = departed.take_while(|id| id.origin == *origin).last();
+        let ids = last.map(|(id, _)| id).into_iter().chain(departed);
+        ids.map(|id| id.number).fold(floor, u32::max)
     }
 
     /// Returns whether this case, or a later one of the same origin, has the source timestamp
@@ -109,6 +145,7 @@ impl CaseIndex {
         let slot = IndexedCase {
             state: case.state,
             by_reference: case.by_reference,
+            has_arrived: self.arrived.contains_key(id),
             version: case.version,
             opened: Seconds::of(case.opened),
             changed: Seconds::of(case.changed),
@@ -149,6 +186,8 @@ impl CaseIndex {
             is_kept
         });
         self.slots = slots;
+        self.departed.retain(|_, (_, moved)| *moved >= before);
+        self.arrived.retain(|_, (_, moved)| *moved >= before);
     }
 
     /// Makes all later cases of the task have higher numbers than `floor`.
@@ -190,6 +229,24 @@ impl CaseIndex {
         tally
     }
 
+    /// The steps of a case that arrives follow its placement.
+    fn place(&mut self, own: Partition, placement: &CasePlacement) {
+        let CasePlacement {
+            id,
+            letter,
+            task,
+            at,
+        } = placement;
+        if let Some(slot) = self.slots.remove(id) {
+            self.uncount(&slot);
+        }
+        let is_here = *task == own;
+        let departure = (!is_here).then_some((*task, *at));
+        self.departed.set(id, departure.as_ref());
+        let arrival = (is_here && *letter != own).then_some((*letter, *at));
+        self.arrived.set(id, arrival.as_ref());
+    }
+
     /// This case and the later ones of its origin.
     fn of_origin_from(&self, first: &CaseId) -> impl Iterator<Item = (CaseId, IndexedCase)> {
         let onwards = self.slots.iter_from(first);
@@ -218,7 +275,7 @@ impl CaseIndex {
             opened: awaits.then(|| slot.opened.minute()),
             lease_end: self.unpack(slot).lease_end(),
             reference: (awaits && slot.by_reference).then(|| slot.origin_timestamp.minute()),
-            is_letter_deleted: awaits && slot.opened < self.first_letter,
+            is_letter_deleted: awaits && !slot.has_arrived && slot.opened < self.first_letter,
         }
     }
 
@@ -242,7 +299,7 @@ impl Pack for IndexedCase {
     fn pack(&self, to: &mut Writer<'_>) {
         let state = State::ALL.iter().position(|state| *state == self.state);
         to.put(&state.unwrap_or_default())
-            .put(&self.by_reference)
+            .put(&(u32::from(self.by_reference) | (u32::from(self.has_arrived) << 1)))
             .put(&self.version);
         to.put(&self.opened.0)
             .put(&self.changed.0)
@@ -253,9 +310,12 @@ impl Pack for IndexedCase {
 
 impl Unpack for IndexedCase {
     fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        let state = *State::ALL.get(from.take::<usize>()?)?;
+        let flags: u32 = from.take()?;
         Some(Self {
-            state: *State::ALL.get(from.take::<usize>()?)?,
-            by_reference: from.take()?,
+            state,
+            by_reference: flags & 1 != 0,
+            has_arrived: flags & 2 != 0,
             version: from.take()?,
             opened: Seconds(from.take()?),
             changed: Seconds(from.take()?),

@@ -164,6 +164,7 @@ pack_as! {
     usize => u64: |size| size.try_into().unwrap_or(u64::MAX), |number| number.try_into().ok();
     i64 => u64: i64::cast_unsigned, |number| Some(number.cast_signed());
     Offset => i64: |offset| offset.0, |number| Some(Offset(number));
+    Partition => u32: |partition| partition.0.cast_unsigned(), |number| Some(Partition(number.cast_signed()));
     Version => i64: |version| version.0, |number| Some(Version(number));
     Timestamp => i64: Timestamp::as_millis, |millis| Some(Timestamp::from_millis(millis));
     Duration => (u64, u32):

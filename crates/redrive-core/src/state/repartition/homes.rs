@@ -31,7 +31,12 @@ impl Homes {
 
     /// `None` if any task may get the next record with this key.
     pub fn of(&self, record_key: &[u8]) -> Option<Partition> {
-        let kept = self.kept.get(&KeyId::of(record_key)).copied();
+        let kept = self.keeper(KeyId::of(record_key));
         kept.or_else(|| self.layout.place(record_key))
+    }
+
+    /// The task in which a key stays until its work there has ended.
+    pub fn keeper(&self, key: KeyId) -> Option<Partition> {
+        self.kept.get(&key).copied()
     }
 }

@@ -9,6 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Placed;
 use crate::record::position::{Offset, Partition};
+use crate::state::compact::{Pack, Reader, Unpack, Writer};
 use crate::state::deferred::KeyDigest;
 use crate::state::guard::fingerprint;
 use crate::state::{PartReader, StateEntry, key_of, put_or_remove};
@@ -55,6 +56,18 @@ impl KeyId {
 
     pub(super) fn entry_key(self) -> Bytes {
         key_of(&[TURN, &self.0.to_be_bytes()])
+    }
+}
+
+impl Pack for KeyId {
+    fn pack(&self, to: &mut Writer<'_>) {
+        to.put(&self.0);
+    }
+}
+
+impl Unpack for KeyId {
+    fn unpack(from: &mut Reader<'_>) -> Option<Self> {
+        from.take().map(Self)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::deployment::Deployment;
 use super::*;
-use redrive_core::operator::case::{Case, Change, State, Step};
+use redrive_core::operator::case::{Case, CasePlacement, Change, State, Step};
 use redrive_core::operator::control::{Answer, Command, Request, RequestStatus};
 use redrive_core::worker::read::LoadedCases;
 
@@ -124,6 +124,26 @@ fn a_dead_letter_and_its_case_commit_together_and_an_abort_uses_no_case_number()
     }
     let (_, status) = worker.engine.task_statuses(worker.now()).next().unwrap();
     assert_eq!(status.cases.unwrap().states[&State::Open].cases, 1);
+}
+
+#[test]
+fn a_task_refuses_a_request_for_a_case_that_has_left_it() {
+    let placement = CasePlacement {
+        id: "orders/0/0#1".parse().unwrap(),
+        letter: P,
+        task: Partition(4),
+        at: Timestamp::from_millis(WALL),
+    };
+    let mut cases = CaseIndex::default();
+    cases.take_entry(P, &placement.key(), Some(&placement.to_bytes()));
+    let mut worker = Worker::with_cases(once(policy(&[5])), Some(cases));
+    worker.fetch(Lane::Control, vec![request(0, "ada", change(1, close()))]);
+    worker.wait(200);
+    let writes = worker.end(TransactionResult::Committed).writes;
+    let [(status, words)] = answers(&writes).try_into().unwrap();
+    assert_eq!(status, RequestStatus::Refused);
+    assert!(words.contains("has moved to task 4"), "{words}");
+    assert_eq!(steps(&writes), []);
 }
 
 #[test]

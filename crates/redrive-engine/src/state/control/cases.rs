@@ -158,6 +158,9 @@ impl Control {
         let Some(index) = self.cases() else {
             return Reservation::Undecided;
         };
+        if index.moved_to(&id).is_some() {
+            return Reservation::Denied;
+        }
         let is_import = *kind == ReplayKind::Import;
         let is_free = if is_import {
             !index.has_record(&id, envelope.origin_timestamp)
@@ -213,6 +216,11 @@ impl Control {
         } = seen;
         let cases = &mut self.cases;
 
+        if let Some(task) = cases.index.as_ref().and_then(|index| index.moved_to(id)) {
+            return Err(format!(
+                "case `{id}` has moved to task {task}; repeat the command"
+            ));
+        }
         if cases.replaying.contains_key(id) {
             return Err(format!("case `{id}` is being replayed"));
         }

@@ -22,8 +22,7 @@ use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
 /// The headers that a replay keeps, besides the origin and the operation id.
-const KEPT: [HeaderName; 10] = [
-    name::ORDER_PLACE,
+const KEPT: [HeaderName; 9] = [
     POSITION,
     FIRST_ORIGIN,
     FIRST_TIMESTAMP,
@@ -70,7 +69,7 @@ pub(super) fn of(
     if in_doubt && !order.options.verified {
         own.push(header(name::IN_DOUBT, true));
     }
-    if order.options.is_forced(policy) {
+    if order.options.forces(&letter, policy) {
         own.push(header(name::FORCED, true));
     }
     if order.options.ignore_expiry {
@@ -145,6 +144,7 @@ fn kept_headers(letter: &DeadLetter, kind: ReplayMode) -> Vec<Header> {
     );
     let is_kept = |header: &&Header| {
         KEPT.contains(&header.name)
+            || !letter.has_moved && header.name == name::ORDER_PLACE
             || is_named && header.name == name::OPERATION_ID
             || kind != ReplayMode::Edit && OF_VALUE.contains(&header.name)
     };

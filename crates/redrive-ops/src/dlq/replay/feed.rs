@@ -2,7 +2,8 @@
 //! have work.
 //!
 //! It reads each partition in offset order. A record that must precede one with a lower offset is
-//! read in an earlier pass.
+//! read in an earlier pass. If keys have moved, several partitions have records of one key, so the oldest
+//! record goes first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, ControlFlow};
@@ -34,6 +35,8 @@ pub(super) struct PlanReader {
     /// The passes that follow it, the next one last.
     later: BTreeMap<Partition, Vec<VecDeque<Offset>>>,
     sent_through: BTreeMap<ReadAt, Offset>,
+    /// The tasks of the records that [have moved](DeadLetter::move_to).
+    moved: BTreeMap<ReadAt, Partition>,
     ready: BTreeMap<Partition, VecDeque<DeadLetter>>,
     served: Option<Partition>,
     /// The records that this process sends out of offset order.
@@ -72,6 +75,7 @@ impl PlanReader {
             later,
             sent_through: schedule.sent_through,
             sent_before: SentRuns::new(),
+            moved: BTreeMap::new(),
             ready: BTreeMap::new(),
             served: None,
             reordered: BTreeSet::new(),
@@ -81,6 +85,10 @@ impl PlanReader {
         };
         reader.start_passes();
         reader
+    }
+
+    pub(super) fn with_moved(self, moved: BTreeMap<ReadAt, Partition>) -> Self {
+        Self { moved, ..self }
     }
 
     /// The records in [`Self::ranges`] that are sent already. A whole pass can be, so they are merged
@@ -165,6 +173,9 @@ impl PlanReader {
         if self.ready.is_empty() {
             self.read_ahead(client)?;
         }
+        while self.may_lack_oldest() {
+            self.read_ahead(client)?;
+        }
         let mut letters = Vec::new();
         let mut bytes = 0;
         for _ in 0..most {
@@ -202,17 +213,34 @@ impl PlanReader {
         }
     }
 
-    fn next(&mut self) -> Option<DeadLetter> {
+    /// Whether the record that must go next may not be read yet.
+    fn may_lack_oldest(&self) -> bool {
+        let mut unread = self.unread.keys();
+        !self.moved.is_empty() && unread.any(|partition| !self.ready.contains_key(partition))
+    }
+
+    fn next_partition(&self) -> Option<Partition> {
+        if self.may_lack_oldest() {
+            return None;
+        }
         let behind = (
             self.served.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,
         );
-        let task = *self
-            .ready
-            .range(behind)
-            .next()
-            .or(self.ready.first_key_value())?
-            .0;
+        let next = if self.moved.is_empty() {
+            let after_served = self.ready.range(behind).next();
+            after_served.or(self.ready.first_key_value())
+        } else {
+            self.ready.iter().min_by_key(|(_, letters)| {
+                let first = letters.front();
+                first.map(|letter| (letter.record.timestamp, !letter.has_moved))
+            })
+        };
+        next.map(|(partition, _)| *partition)
+    }
+
+    fn next(&mut self) -> Option<DeadLetter> {
+        let task = self.next_partition()?;
         let letters = self.ready.get_mut(&task)?;
         let letter = letters.pop_front();
         if letters.is_empty() {
@@ -233,7 +261,9 @@ impl PlanReader {
                 to: last.next(),
             })
         };
-        let ranges: Vec<_> = self.unread.iter().filter_map(range).collect();
+        let unread = self.unread.iter();
+        let drained = unread.filter(|(partition, _)| !self.ready.contains_key(*partition));
+        let ranges: Vec<_> = drained.filter_map(range).collect();
         let mut bytes = 0;
         client.logs.read(&ranges, |task, record| {
             let Some(offsets) = self.unread.get_mut(&task) else {
@@ -254,6 +284,9 @@ impl PlanReader {
                     DeadLetter::new(&self.topic, task, record)
                 };
                 letter.sent_through = sent_through;
+                if let Some(home) = self.moved.get(&(task, letter.place.offset)) {
+                    letter.move_to(*home);
+                }
                 self.ready.entry(task).or_default().push_back(letter);
             }
             if bytes < BATCH_BYTES * 4 {
@@ -319,6 +352,8 @@ fn detach(mut record: Record) -> Record {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::record;
+    use redrive_core::time::Timestamp;
 
     const TASK: Partition = Partition(0);
 
@@ -344,6 +379,26 @@ mod tests {
         let left = reader.ranges();
         let runs = [(5, 6), (8, 8)].map(|(first, last)| ((TASK, Offset(first)), Offset(last)));
         assert_eq!(reader.sent_ahead(&left), SentRuns::from(runs));
+    }
+
+    #[test]
+    fn the_record_of_a_moved_key_precedes_a_later_one_in_its_new_partition() {
+        let old = Partition(2);
+        let chosen = [TASK, old].map(|partition| (partition, [Offset(0)].into()));
+        let topic = TopicName::new("dlq");
+        let (kind, schedule) = (ReplayMode::Replay, Schedule::default());
+        let mut reader =
+            PlanReader::new(topic.clone(), kind, chosen.into(), Places::new(), schedule)
+                .with_moved([((old, Offset(0)), TASK)].into());
+        for (partition, at) in [(TASK, 9), (old, 5)] {
+            assert!(reader.next().is_none());
+            let stored = record(Timestamp::from_millis(at), None, None, Vec::new());
+            let letter = DeadLetter::new(&topic, partition, stored);
+            reader.unread.remove(&partition);
+            reader.put_back(vec![letter]);
+        }
+        let sent = [(); 2].map(|()| reader.next().unwrap().place.partition);
+        assert_eq!(sent, [old, TASK]);
     }
 
     #[test]

@@ -25,6 +25,7 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_core::redact::Redactor;
+use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 
@@ -79,7 +80,7 @@ pub struct Job {
     pub(super) older_keys: u64,
     /// Messages for the first records that failed or were dropped.
     pub troubles: Vec<String>,
-    /// Messages for results that differ from `--expect`.
+    /// Messages for results that differ from `--expect`, and for records whose keys have moved.
     pub differences: Vec<String>,
     /// Records per second.
     pub rate: Option<f64>,
@@ -238,7 +239,13 @@ impl Job {
             })
         };
         self.differences = if self.state.has_ended() {
-            expected.iter().filter_map(differs).collect()
+            let moved = (results.moved > 0).then(|| {
+                format!(
+                    "{} dropped because the source has grown; repeat the command",
+                    agreeing(results.moved, "record was", "records were")
+                )
+            });
+            expected.iter().filter_map(differs).chain(moved).collect()
         } else {
             Vec::new()
         };

@@ -13,6 +13,8 @@ pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
 pub(super) const HISTORY_LOST: &str = "history-lost";
 pub(super) const LIMIT: &str = "limit";
 pub(super) const MAX_REPLAYS: &str = "max-replays";
+/// The key is in another task than the case.
+pub(super) const MOVED: &str = "moved";
 pub(super) const NOT_READ_YET: &str = "not-read-yet";
 pub(super) const OVERTAKEN: &str = "overtaken";
 /// The replay topic rejected the record.
@@ -33,7 +35,7 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
             "they were replayed `max-replays` times; --ignore-max-replays sends them again, and `dlq close` gives them up"
         }
         OVERTAKEN => {
-            "they are overtaken: a later record of their key may have taken effect; --send-overtaken sends them anyway, which suits an event, but a newer state makes them obsolete"
+            "they are overtaken: a later record of their key may have taken effect; --send-overtaken sends them anyway, which suits an event, but a newer state makes them obsolete; with a guard, the flag is --force-version"
         }
         "other-group" => {
             "they are failures of another consumer group; if your consumer must get them, pass --reason other-group"
@@ -51,8 +53,8 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
         HISTORY_LOST => {
             "the cases topic has lost their history, so they may already be replayed or closed; check the audit topic, then pass --ignore-lost-history"
         }
-        "moved" => {
-            "their key moved to another partition when the source grew; use `export` and `import` to send them there"
+        MOVED => {
+            "their key is in another task than their case; if the source has just grown, repeat the command when `redrive status` no longer reports that, and otherwise use `export` and `import` to send them there"
         }
         UNORDERED => {
             "their keys may have later records in another partition, the input topic has no copies of them, or `order.key` is in the value; --force-version sends them"

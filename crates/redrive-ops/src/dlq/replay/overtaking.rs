@@ -103,12 +103,15 @@ impl Overtaking {
         (letter, key): (&DeadLetter, &[u8]),
         is_on_mirror: bool,
     ) -> Option<&mut Keyed> {
-        if self.tails.is_stop(letter) {
+        if self.tails.is_stop(letter) && !letter.arrived_overtaken() {
             self.stopped.insert(self.hasher.hash(key));
             return None;
         }
         let position = letter.position();
         let (offset, basis) = match self.tails.judge(letter, key) {
+            _ if letter.arrived_overtaken() => {
+                (position.offset, Basis::Tracked(Tracked::Overtaken))
+            }
             Some((offset, tracked)) => (offset, Basis::Tracked(tracked)),
             None if !finds_overtaking(&position, policy, letter.task) => {
                 (position.offset, Basis::Unknown)

@@ -23,12 +23,12 @@ pub(super) fn warning(
     has_unknown_keys: bool,
     sent_overtaken: u64,
 ) -> Option<String> {
+    if sent_overtaken > 0 {
+        let some = agreeing(sent_overtaken, "record is", "records are");
+        return Some(format!("this can overwrite newer data: {some} overtaken"));
+    }
     let cause = match &order.mode {
-        OrderMode::Key | OrderMode::Strict => {
-            let some = agreeing(sent_overtaken, "record is", "records are");
-            return (sent_overtaken > 0)
-                .then(|| format!("this can overwrite newer data: {some} overtaken"));
-        }
+        OrderMode::Key | OrderMode::Strict => return None,
         OrderMode::None => "the pipeline has no order",
         _ if is_forced => "--force-version bypasses the guard",
         _ if order.uses_offsets() => return None,

@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::ReplayMode;
-use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::record::replay::ReplayResult;
-use redrive_core::state::tail::Place;
 
 /// The task and the offset of the last record that a job sends for a key.
 type Promised = (Partition, Offset);
@@ -37,7 +35,7 @@ impl Promises {
     }
 
     pub(super) fn on_sent(&mut self, kind: ReplayMode, letter: &DeadLetter) {
-        let place = letter.parsed::<Place>(&name::ORDER_PLACE);
+        let place = letter.order_place();
         let offsets = place.map(|place| place.offset).into_iter();
         let keeps = offsets
             .chain([letter.position().offset])

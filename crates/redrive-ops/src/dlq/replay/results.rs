@@ -7,7 +7,7 @@ use crate::client::PipelineClient;
 use crate::dlq::replay::promises::Promises;
 use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
-use redrive_core::operator::case::Receipt;
+use redrive_core::operator::case::{MOVED_NOTE, Receipt};
 use redrive_core::record::Record;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::position::{Offset, Partition, TopicName};
@@ -29,6 +29,8 @@ pub(crate) struct ReplayResults {
     pub(crate) counts: BTreeMap<ReplayResult, u64>,
     /// How many of the recovered records the filter has excluded.
     pub(super) filtered: u64,
+    /// How many of the dropped records were sent to a task that their key had left.
+    pub(crate) moved: u64,
     /// The number of records that task owners have read, finished or not.
     pub(super) taken: u64,
     /// Messages for the first records that failed or were dropped.
@@ -39,6 +41,8 @@ pub(crate) struct ReplayResults {
     pub(super) promises: Promises,
     failures_in_100: Option<usize>,
     recent: VecDeque<bool>,
+    /// The number of partitions that it follows.
+    partitions: usize,
     followed: Option<(RangeReader, TopicName)>,
 }
 
@@ -74,10 +78,26 @@ impl ReplayResults {
             &topic,
             (0..).map(Partition).zip(from.iter().copied().map(Offset)),
         )?;
-        Ok(Self {
+        let mut results = Self {
+            partitions: from.len(),
             followed: Some((logs, topic)),
             ..Self::new(id, failures_in_100)
-        })
+        };
+        results.follow_new_partitions()?;
+        Ok(results)
+    }
+
+    /// A held replay moves with its key, and gets its receipt in its new task.
+    pub(super) fn follow_new_partitions(&mut self) -> Result<(), DlqError> {
+        if let Some((logs, topic)) = &self.followed
+            && let Some(count) = logs.partitions(topic)?
+            && count > self.partitions
+        {
+            let added = (0..).take(count).skip(self.partitions);
+            logs.follow(topic, added.map(|number| (Partition(number), Offset(0))))?;
+            self.partitions = count;
+        }
+        Ok(())
     }
 
     /// Reads new receipts, waiting up to `wait`. Returns whether there were any.
@@ -105,6 +125,8 @@ impl ReplayResults {
             id: id.clone(),
             counts,
             filtered: 0,
+            moved: 0,
+            partitions: 0,
             taken: 0,
             troubles,
             has_tripped: false,
@@ -137,6 +159,7 @@ impl ReplayResults {
         self.promises.on_result(&subject, result);
         *self.counts.entry(result).or_default() += 1;
         self.filtered += u64::from(result == ReplayResult::Recovered && words == FILTERED_NOTE);
+        self.moved += u64::from(result == ReplayResult::Dropped && words == MOVED_NOTE);
         if matches!(
             result,
             ReplayResult::Failed | ReplayResult::Dropped | ReplayResult::Overtaken
@@ -156,10 +179,35 @@ impl ReplayResults {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dlq::replay::job::Job;
+    use crate::dlq::replay::job::{Job, JobState};
     use crate::record::record;
     use redrive_core::operator::wording::Wording;
     use redrive_core::time::Timestamp;
+
+    #[test]
+    fn a_job_fails_if_a_key_has_moved_since_its_plan() {
+        let id: ReplayId = "job".parse().unwrap();
+        let is_success = |words: &str| {
+            let receipt = Receipt {
+                replay: id.clone(),
+                subject: "a/0/1#1".to_owned(),
+                result: ReplayResult::Dropped,
+                is_first: true,
+                words: words.to_owned(),
+            };
+            let mut results = ReplayResults::new(&id, None);
+            let (key, value) = (Some(receipt.key()), Some(receipt.to_bytes()));
+            results.take(&record(Timestamp::from_millis(0), key, value, Vec::new()));
+            let mut job = Job {
+                state: JobState::Done,
+                ..Job::default()
+            };
+            job.note(&results, &BTreeMap::new(), Wording::Succeeded);
+            job.is_success()
+        };
+        assert!(is_success("it is on its way already"));
+        assert!(!is_success(MOVED_NOTE));
+    }
 
     #[test]
     fn a_recovered_record_that_the_filter_has_excluded_was_not_applied() {

@@ -230,6 +230,7 @@ impl<'a> Runner<'a> {
                 pace.took(self.send(allowed)?);
                 wait = Duration::ZERO;
             } else if self.now().since(self.written) >= HEARTBEAT_INTERVAL {
+                self.results.follow_new_partitions()?;
                 self.write(Vec::new())?;
             }
         }

@@ -15,7 +15,8 @@ use redrive_kafka::reader::range_reader::Stop;
 /// A dead letter can follow one whose timestamp is this much later, because of the workers' clocks.
 const CLOCK_ERROR: Duration = Duration::from_secs(300);
 
-/// The matching cases that need attention and are older than the first dead letter of their task.
+/// The matching cases that need attention and are older than the first dead letter of their partition,
+/// each with its task.
 pub(super) fn cases(
     reader: &CaseReader<'_>,
     filter: &Filter,
@@ -34,32 +35,49 @@ pub(super) fn cases(
         ControlFlow::Break(Stop::Partition)
     })?;
     let first_cases = first_opened(reader, &cases)?;
-    let mut lost = Vec::new();
-    for letters in &letters {
-        let task = letters.partition;
-        let first = first_letters.get(&task).copied();
-        let is_older = |opened: Timestamp| first.is_none_or(|first| opened < first);
+    let is_older = |partition: Partition, opened: Timestamp| {
+        let first = first_letters.get(&partition);
+        first.is_none_or(|first| opened < *first)
+    };
+    let has_deleted = |range: &&OffsetRange| {
+        let partition = range.partition;
+        let first_case = first_cases.get(&partition);
         // A recreated topic starts at offset 0 again.
-        let has_deleted =
-            letters.from > Offset(0) || first_cases.get(&task).is_some_and(|at| is_older(*at));
-        if !has_deleted || first.is_none() && logs.is_hidden(topic, task) {
-            continue;
-        }
+        (range.from > Offset(0) || first_case.is_some_and(|at| is_older(partition, *at)))
+            && (first_letters.contains_key(&partition) || !logs.is_hidden(topic, partition))
+    };
+    let cut = Vec::from_iter(letters.iter().filter(has_deleted));
+    if cut.is_empty() {
+        return Ok(Vec::new());
+    }
+    // By the partition of the dead letter. Any task can have its case.
+    let mut found = BTreeMap::<Partition, BTreeMap<CaseId, (Partition, Case)>>::new();
+    for range in &cases {
+        let task = range.partition;
         let mut index = CaseIndex::default();
-        let steps = cases.iter().find(|range| range.partition == task).cloned();
-        reader.steps(steps.as_slice(), |_, step| {
-            if is_older(step.case.opened) {
-                index.set(&step.id, &step.case);
+        logs.read_all(std::slice::from_ref(range), |_, record| {
+            let key = record.key.as_deref().unwrap_or_default();
+            let may_be_lost = Step::read(key, record.value.as_ref()).is_none_or(|step| {
+                is_older(index.letter_of(&step.id).unwrap_or(task), step.case.opened)
+            });
+            if may_be_lost {
+                index.take_entry(task, key, record.value.as_ref());
             }
         })?;
-        let is_wanted = |(id, case): &(CaseId, Case)| {
-            case.state.awaits_person() && filter.matches_id_and_time(id, case.opened)
+        for (id, case) in index.cases() {
+            if case.state.awaits_person() && filter.matches_id_and_time(&id, case.opened) {
+                let partition = index.letter_of(&id).unwrap_or(task);
+                found.entry(partition).or_default().insert(id, (task, case));
+            }
+        }
+    }
+    let mut lost = Vec::new();
+    for range in cut {
+        let Some(mut found) = found.remove(&range.partition) else {
+            continue;
         };
-        let mut found = BTreeMap::from_iter(index.cases().filter(is_wanted));
-        if let Some(first) = first
-            && !found.is_empty()
-        {
-            reader.letters(std::slice::from_ref(letters), |letter| {
+        if let Some(first) = first_letters.get(&range.partition) {
+            reader.letters(std::slice::from_ref(range), |letter| {
                 found.remove(&letter.id);
                 if found.is_empty() || letter.record.timestamp > first.plus(CLOCK_ERROR) {
                     ControlFlow::Break(())
@@ -68,7 +86,7 @@ pub(super) fn cases(
                 }
             })?;
         }
-        lost.extend(found.into_iter().map(|(id, case)| (task, id, case)));
+        lost.extend(found.into_iter().map(|(id, (task, case))| (task, id, case)));
     }
     Ok(lost)
 }

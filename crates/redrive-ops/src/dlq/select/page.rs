@@ -170,8 +170,14 @@ impl Search<'_> {
     /// The cases topic is read from its end, so a case with any known step has its latest one. Only
     /// an unfinished case also needs its first step, which shows that its history is not lost.
     fn knows_case(&self, letter: &DeadLetter) -> bool {
-        let since = self.cases_since.get(&letter.place.partition);
-        since.is_some_and(|since| *since <= letter.record.timestamp)
+        let is_read = |task| {
+            let since = self.cases_since.get(&task);
+            since.is_some_and(|since| *since <= letter.record.timestamp)
+        };
+        if let Some(task) = self.changed.task_of(letter) {
+            return is_read(letter.place.partition) && is_read(task);
+        }
+        is_read(letter.place.partition)
             || self
                 .changed
                 .case(letter)
@@ -182,7 +188,21 @@ impl Search<'_> {
     fn read_cases(&mut self, letters: &[DeadLetter]) -> Result<(), DlqError> {
         let mut since = BTreeMap::new();
         for letter in letters {
-            keep_oldest(&mut since, letter.task, letter.record.timestamp);
+            keep_oldest(&mut since, letter.place.partition, letter.record.timestamp);
+        }
+        self.read_cases_since(since)?;
+        let mut since = BTreeMap::new();
+        for letter in letters {
+            if let Some(task) = self.changed.task_of(letter) {
+                keep_oldest(&mut since, task, letter.record.timestamp);
+            }
+        }
+        self.read_cases_since(since)
+    }
+
+    fn read_cases_since(&mut self, since: BTreeMap<Partition, Timestamp>) -> Result<(), DlqError> {
+        if since.is_empty() {
+            return Ok(());
         }
         let left = self.cases_left.iter_mut();
         let left: Vec<_> = left
@@ -195,12 +215,14 @@ impl Search<'_> {
                 .copied()
                 .unwrap_or(Timestamp::from_millis(0))
         })?;
-        self.reader
-            .steps(&wanted, |task, step| self.changed.take(task, &step))?;
+        let logs = &self.reader.client.logs;
+        logs.read_all(&wanted, |task, record| self.changed.take(task, &record))?;
         for (left, read) in left.into_iter().zip(wanted) {
-            left.to = read.from;
+            left.to = left.to.min(read.from);
         }
-        self.cases_since.extend(since);
+        for (task, time) in since {
+            keep_oldest(&mut self.cases_since, task, time);
+        }
         Ok(())
     }
 

@@ -30,30 +30,36 @@ pub(in crate::dlq) fn without_letter(
             cases.insert((task, id), Case::open(since, since));
         }
     }
+    if cases.is_empty() {
+        return Ok(Vec::new());
+    }
+    let history = reader.read_history(cases.keys().map(|(_, id)| id))?;
+    let by_letter = |((task, id), case): ((Partition, CaseId), Case)| {
+        ((history.letter_of(&id, task), id), (task, case))
+    };
+    let mut cases = BTreeMap::from_iter(cases.into_iter().map(by_letter));
     // These are fetched after the stops, so that they cover the dead letter of each.
     let mut ranges = client.logs.ranges(topic)?;
-    let tasks = BTreeSet::from_iter(cases.keys().map(|(task, _)| *task));
-    ranges.retain(|range| tasks.contains(&range.partition));
+    let partitions = BTreeSet::from_iter(cases.keys().map(|(partition, _)| *partition));
+    ranges.retain(|range| partitions.contains(&range.partition));
     reader.letters(&ranges, |letter| {
-        cases.remove(&(letter.task, letter.id));
+        cases.remove(&(letter.place.partition, letter.id));
         if cases.is_empty() {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     })?;
-    if cases.is_empty() {
-        return Ok(Vec::new());
-    }
-    let steps = reader.history(cases.keys().map(|(_, id)| id))?;
-    for (task, step) in steps {
-        cases.entry((task, step.id)).and_modify(|case| {
+    for (partition, step) in history.into_steps() {
+        cases.entry((partition, step.id)).and_modify(|(_, case)| {
             if step.case.version >= case.version {
                 *case = step.case;
             }
         });
     }
-    cases.retain(|_, case| !case.state.is_finished());
+    cases.retain(|_, (_, case)| !case.state.is_finished());
     let cases = cases.into_iter();
-    Ok(cases.map(|((task, id), case)| (task, id, case)).collect())
+    Ok(cases
+        .map(|((_, id), (task, case))| (task, id, case))
+        .collect())
 }

@@ -10,6 +10,7 @@ use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
+use crate::dlq::key_tasks::KeyTasks;
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::edit::Edit;
@@ -17,8 +18,8 @@ use crate::dlq::replay::feed::PlanReader;
 use crate::dlq::replay::forecast::Predictor;
 use crate::dlq::replay::job::Job;
 use crate::dlq::replay::left_out::{
-    CHANGED, CLAIMED, EVIDENCE_LOST, HISTORY_LOST, LIMIT, MAX_REPLAYS, NOT_READ_YET, OVERTAKEN,
-    UNORDERED, all_excluded,
+    CHANGED, CLAIMED, EVIDENCE_LOST, HISTORY_LOST, LIMIT, MAX_REPLAYS, MOVED, NOT_READ_YET,
+    OVERTAKEN, UNORDERED, all_excluded,
 };
 use crate::dlq::replay::mirror_place::{PlaceSearch, Places};
 use crate::dlq::replay::overtaking::{Overtaking, ReadAt, Schedule};
@@ -49,6 +50,9 @@ pub(super) struct Planner<'a, 'b> {
     by: &'b str,
     now: Timestamp,
     versions: Versions<'a>,
+    key_tasks: KeyTasks,
+    /// The tasks of the records that [have moved](DeadLetter::move_to).
+    moved: BTreeMap<ReadAt, Partition>,
     /// Set if the job is resumed. It then sends nothing that it skipped at the start.
     pub(super) remainder: Option<Remainder>,
     payload_refs: PayloadRefChecker<'a>,
@@ -102,6 +106,13 @@ impl<'a, 'b> Planner<'a, 'b> {
             failed: Ok(()),
             overtaking: Overtaking::new(Tails::empty()),
             versions,
+            // A case is in the task of its key, unless only a stop shows which that is.
+            key_tasks: if order.kind == ReplayMode::Resend || policy.order.is_strict() {
+                KeyTasks::read(client)?
+            } else {
+                KeyTasks::Unknown
+            },
+            moved: BTreeMap::new(),
             payload_refs: PayloadRefChecker::new(client),
             committed: None,
             groups: BTreeMap::new(),
@@ -164,11 +175,18 @@ impl<'a, 'b> Planner<'a, 'b> {
             let headers = &mut letter.record.headers;
             headers.retain(|header| is_kept || header.name != name::VERSION);
         }
+        let policy = &self.client.pipeline.policy;
+        let home = self.key_tasks.of(&letter, policy);
+        if self.order.kind == ReplayMode::Resend
+            && let Some(home) = home.filter(|home| *home != letter.task)
+        {
+            letter.move_to(home);
+        }
         let task = letter.task;
         let key = self.versions.key_of(&letter).map(|(key, _)| key);
         let key = key.as_ref();
         let known_to = key.and_then(|key| self.versions.task_of(key, task));
-        let has_moved = known_to.is_some_and(|known_to| known_to != task);
+        let has_moved = home.or(known_to).is_some_and(|home| home != task);
         let kind = match self.order.kind {
             ReplayMode::Edit => ReplayKind::Edit,
             ReplayMode::Replay | ReplayMode::Resend => ReplayKind::Replay,
@@ -177,10 +195,9 @@ impl<'a, 'b> Planner<'a, 'b> {
             .failover
             .filter(|failover| self.committed.is_none() && !failover.trusts_origin(&letter));
         let by_offset = match key {
-            Some(key) if !self.order.options.force_version => {
-                self.versions
-                    .order_by_offset(key, &letter, &kind, failover.is_some(), self.now)
-            }
+            Some(key) if !self.order.options.forces(&letter, &policy.order) => self
+                .versions
+                .order_by_offset(key, &letter, &kind, failover.is_some(), self.now),
             Some(_) | None => None,
         };
         let is_unordered = by_offset == Some(OffsetOrder::Unknown) && self.committed.is_some();
@@ -189,7 +206,7 @@ impl<'a, 'b> Planner<'a, 'b> {
         let obstacle = self
             .obstacle(&letter, is_dead)
             .or(is_lost.then_some(EVIDENCE_LOST))
-            .or(has_moved.then_some("moved"))
+            .or(has_moved.then_some(MOVED))
             .or(is_unordered.then_some(UNORDERED));
         // A list calls these overtaken too, and `--overtaken` must select them.
         let is_judged = matches!(obstacle, None | Some(CLAIMED | MAX_REPLAYS))
@@ -225,6 +242,10 @@ impl<'a, 'b> Planner<'a, 'b> {
                 self.sought.add(failover, key, &letter);
             }
         }
+        if letter.has_moved {
+            let at = (letter.place.partition, letter.place.offset);
+            self.moved.insert(at, task);
+        }
         self.candidates.push(Candidate {
             at: letter.failed_at,
             offset: letter.place.offset,
@@ -245,7 +266,7 @@ impl<'a, 'b> Planner<'a, 'b> {
         failover: Option<LastFailover<'_>>,
     ) -> Result<bool, DlqError> {
         let policy = &self.client.pipeline.policy;
-        if !policy.order.stops_overtaken_replays() {
+        if !policy.order.stops_overtaken_replays() && !letter.arrived_overtaken() {
             return Ok(false);
         }
         let mut key = self.versions.order_key(letter);
@@ -254,7 +275,7 @@ impl<'a, 'b> Planner<'a, 'b> {
             key = whole.and_then(|whole| self.versions.order_key(&whole));
         }
         let is_on_mirror = failover.is_some();
-        let Some(key) = key else {
+        let Some(key) = key.or_else(|| letter.arrived_overtaken().then(Bytes::new)) else {
             return Ok(false);
         };
         let Some(record) = self.overtaking.add(policy, (letter, &key), is_on_mirror) else {
@@ -345,7 +366,7 @@ impl<'a, 'b> Planner<'a, 'b> {
                 NOT_READ_YET,
                 self.committed.as_ref().is_some_and(|committed| {
                     let position = letter.position();
-                    let progress = committed.get(&letter.task);
+                    let progress = committed.get(&position.partition);
                     // No task will read a record that has no copy in the input topic.
                     position.topic == self.client.pipeline.source
                         && progress.is_none_or(|progress| !progress.is_committed(position.offset))
@@ -407,9 +428,8 @@ impl<'a, 'b> Planner<'a, 'b> {
         }
     }
 
-    fn sends_overtaken(&self) -> bool {
-        let order = &self.client.pipeline.policy.order;
-        self.order.options.is_forced(order)
+    const fn sends_overtaken(&self) -> bool {
+        self.order.options.force_version || self.order.options.send_overtaken
     }
 
     /// Applies `--overtaken` and `--send-overtaken` to the records of `topic`.
@@ -580,7 +600,8 @@ impl<'a, 'b> Planner<'a, 'b> {
         Ok(ReplayPlan {
             preview,
             digest: Digest::of(&chosen),
-            feed: PlanReader::new(topic.clone(), order.kind, chosen, places, schedule),
+            feed: PlanReader::new(topic.clone(), order.kind, chosen, places, schedule)
+                .with_moved(self.moved),
             predictor: Predictor::new(client, self.versions, orders),
             at,
             value: self.value,
