@@ -130,27 +130,3 @@ fn acknowledge(
     }
     Ok(ExitCode::SUCCESS)
 }
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-    use crate::cli::{Cli, CliCommand};
-
-    #[test]
-    fn the_pipeline_can_be_named_before_or_after_ack() {
-        let named = |line: &str| {
-            let CliCommand::Lag(args) = Cli::parse_from(line.split(' ')).command else {
-                panic!("{line}")
-            };
-            let Some(LagCommand::Ack(ack)) = &args.command else {
-                panic!("{line}")
-            };
-            args.named(ack).ok().map(|name| name.map(str::to_owned))
-        };
-        assert_eq!(named("redrive lag pay ack"), Some(Some("pay".to_owned())));
-        assert_eq!(named("redrive lag ack pay"), Some(Some("pay".to_owned())));
-        assert_eq!(named("redrive lag pay ack orders"), None);
-    }
-}

@@ -116,3 +116,11 @@ fn no_command_chooses_between_two_pipelines() {
         );
     }
 }
+
+#[test]
+fn the_pipeline_can_be_named_before_ack() {
+    let before = refusal("lag missing ack");
+    assert!(matches!(before, BadInput::NoPipeline { .. }), "{before}");
+    let both = refusal("lag orders ack refunds");
+    assert!(matches!(both, BadInput::Flag { .. }), "{both}");
+}
