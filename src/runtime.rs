@@ -142,12 +142,12 @@ pub(crate) fn run_with(
         let batch_bytes = found.map_or(BATCH_BYTES, |found| found.batch_bytes);
         for (thread, reporter) in (0..pipeline.workers.threads).zip(&mut reporters) {
             let writer = WriterId(random());
-            let key = format!("{}/{instance}/{thread}", pipeline.name);
+            let key = format!("{}/{instance}/{thread}", pipeline.stored_name());
             let transactor = TransactorSettings {
                 kafka: topology.kafka.clone(),
                 pipeline: Arc::clone(&pipeline),
                 audit: topology.audit.name.clone(),
-                transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
+                transactional_id: format!("{}.{instance}.{thread}", pipeline.group),
                 batch_bytes,
                 topology: StoredTopology::of(&pipeline),
             };

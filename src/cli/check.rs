@@ -268,6 +268,7 @@ fn describe_pipeline(pipeline: &Pipeline) -> Lines {
     let mut lines = Lines::new(&pipeline.name);
     let start = start(pipeline);
     lines.add("group", format!("{}, starts at {start}", pipeline.group));
+    lines.add_each("first name", policy.renamed_from.as_ref());
     let mut handler = describe_handler(pipeline);
     if policy.adaptive_concurrency {
         handler.push_str(" at most (adaptive)");

@@ -89,7 +89,8 @@ impl Canary {
             ended: Ended::BadConfiguration,
             detail,
         };
-        if given.pipelines.iter().any(|pipeline| pipeline.name == NAME) {
+        let mut stored_names = given.pipelines.iter().map(Pipeline::stored_name);
+        if stored_names.any(|name| name == NAME) {
             return Err(refused(format!(
                 "pipeline `{NAME}` uses the name reserved for the canary\nhint: rename the pipeline"
             )));

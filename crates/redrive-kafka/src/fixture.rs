@@ -79,6 +79,7 @@ pub fn pipeline(name: &str) -> Pipeline {
         app: "t".to_owned(),
         name: name.to_owned(),
         group: format!("t.{name}"),
+        separate_from: Vec::new(),
         source: source.clone(),
         start: Start::Earliest,
         payload: Default::default(),

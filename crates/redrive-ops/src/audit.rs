@@ -133,7 +133,7 @@ impl<'a> AuditLog<'a> {
         } = action;
         let now = (self.clocks)().wall;
         let line = json!({
-            "version": 1, "at": now.as_millis(), "by": actor.by, "what": what, "pipeline": self.pipeline.name,
+            "version": 1, "at": now.as_millis(), "by": actor.by, "what": what, "pipeline": self.pipeline.stored_name(),
             "ticket": actor.ticket, "result": result.as_str(), "words": words, "filter": filter, "counts": counts,
         });
         (

@@ -1,5 +1,6 @@
 //! Compiles TOML text into a [`Topology`], reporting all problems in one pass.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
@@ -189,11 +190,12 @@ fn pipelines(
         return Err(field.report_key(Code::OutOfRange, message, "split it into several apps"));
     }
     let name = app.map(|(_, name)| name);
+    let mut taken = BTreeSet::from_iter(fields.iter().map(|field| field.name.to_owned()));
     let drafts: Vec<_> = fields
         .iter()
         .map(|field| {
             top.parser.has_room()?;
-            pipeline::read(field, &defaults, name, protocol, registry)
+            pipeline::read(field, &defaults, name, protocol, registry, &mut taken)
         })
         .collect();
     let incomplete = drafts

@@ -65,7 +65,7 @@ fn check_undeclared(parser: &Parser<'_>, drafts: &[PipelineDraft], app: &str) {
         let owner = name.as_str().split('.').nth(1).unwrap_or_default();
         let is_declared = |draft: &PipelineDraft| draft.own.iter().any(|own| own.name == *name);
         if app_of_internal(name.as_str()) == Some(app)
-            && (owner == CANARY || drafts.iter().any(|draft| draft.name == owner))
+            && (owner == CANARY || drafts.iter().any(|draft| draft.stored_name == owner))
             && !drafts.iter().any(is_declared)
         {
             let message = format!("source `{name}` is reserved for pipeline `{owner}`");

@@ -35,6 +35,7 @@ mod payload;
 mod pipeline;
 pub mod rate;
 mod registry;
+mod rename;
 mod request_header;
 mod retry;
 pub mod schema;

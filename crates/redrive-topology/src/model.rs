@@ -173,8 +173,10 @@ pub struct Pipeline {
     pub app: String,
     /// The name in the topology file.
     pub name: String,
-    /// The consumer group: `<app>.<name>`.
+    /// The consumer group: `<app>.<name>`, with the [stored name](Self::stored_name).
     pub group: String,
+    /// The pipelines outside the file that this one does not continue, although they have read its source.
+    pub separate_from: Vec<String>,
     /// The source topic.
     pub source: TopicName,
     /// The start position when there are no committed offsets.
@@ -262,6 +264,8 @@ pub struct TopicSettings {
     pub min_isr: Option<u16>,
     /// The overrides of `topics.config`.
     pub config: TopicConfig,
+    /// The topics that the pipeline may stop using, whatever they still hold.
+    pub abandoned: Vec<TopicName>,
 }
 
 /// The start position of a pipeline whose group has no committed offsets.
@@ -377,6 +381,20 @@ pub enum Membership {
 }
 
 impl Pipeline {
+    /// The name in its group, default topic names, ids, heartbeats, replay jobs and audit records. A
+    /// rename does not change it.
+    pub fn stored_name(&self) -> &str {
+        self.policy.renamed_from.as_deref().unwrap_or(&self.name)
+    }
+
+    /// Whether `source` or `sources` names this topic.
+    pub fn has_source(&self, topic: &TopicName) -> bool {
+        match &self.policy.sources {
+            Some(sources) => sources.matches(topic.as_str()),
+            None => *topic == self.source,
+        }
+    }
+
     /// The main output topic.
     pub const fn output(&self) -> Option<&TopicName> {
         self.policy.outputs.main.as_ref()

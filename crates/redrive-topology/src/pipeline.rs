@@ -1,6 +1,6 @@
 //! Parses `[pipeline.NAME]`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::failure::{self, Rules};
 use crate::filter::{self, Readable};
@@ -15,7 +15,7 @@ use crate::section::{Field, Section};
 use crate::shape::TableKeys;
 use crate::sources::{self, SourceDraft, SourceKind};
 use crate::topics::{self, PipelineTopics};
-use crate::{dead_letter, handler, identity, output, start, tenants, workers};
+use crate::{dead_letter, handler, identity, output, rename, start, tenants, workers};
 use redrive_core::config::policy::{
     FailurePolicy, OrderPolicy, Outputs, OwnConsumer, Policy, WhileRetrying,
 };
@@ -24,6 +24,8 @@ use redrive_core::record::position::TopicName;
 /// A possibly incomplete pipeline, with the file positions of its topics.
 pub(crate) struct PipelineDraft {
     pub(crate) name: String,
+    /// The name in its group and default topic names.
+    pub(crate) stored_name: String,
     pub(crate) source: SourceDraft,
     pub(crate) outputs: Vec<TopicRef>,
     /// Whether the only output is the `return-to` of a consumer.
@@ -62,18 +64,24 @@ impl PipelineDraft {
 }
 
 /// Parses one pipeline. If `app` is invalid, its topics get no names. If `protocol` is `None`,
-/// protocol-specific checks are skipped.
+/// protocol-specific checks are skipped. `taken` has the names that `renamed-from` must not have.
 pub(crate) fn read(
     field: &Field<'_>,
     defaults: &Section<'_>,
     app: ParseResult<&str>,
     protocol: Option<Protocol>,
     registry: HasRegistry,
+    taken: &mut BTreeSet<String>,
 ) -> ParseResult<PipelineDraft> {
     let section = field.section(PIPELINE_TABLE)?.with_defaults(defaults);
     let name = field.name.to_owned();
     let named = check_part(field.parser, &field.key_at, "a pipeline", &name);
-    let group = app.and_then(|app| named.map(|()| format!("{app}.{name}")));
+    let renamed_from = rename::read(&section, &name, taken);
+    let named = named.and(renamed_from.clone().map(drop));
+    let renamed_from = renamed_from.unwrap_or_default();
+    let stored_name = renamed_from.as_ref().unwrap_or(&name).clone();
+    let group = app.and_then(|app| named.map(|()| format!("{app}.{stored_name}")));
+    let separate_from = rename::SEPARATE_FROM.read(&section);
 
     let mut ends = Endpoints::read(&section, group.as_deref().ok());
     let decode = payload::DECODE.try_read(&section);
@@ -86,6 +94,7 @@ pub(crate) fn read(
     // limits, and tenants and routes check the commit order of `workers`.
     let mut policy = base_policy(&section, &ends, &order, &retry, &rules);
     policy.name.clone_from(&name);
+    policy.renamed_from = renamed_from;
     let scope = group.as_deref().unwrap_or_default();
     (policy.identity, policy.default_id) = identity::read(&section, decode, scope);
     let member = limits::read(&section, &mut policy);
@@ -121,6 +130,7 @@ pub(crate) fn read(
             app: app?.to_owned(),
             name: name.clone(),
             group,
+            separate_from,
             source: policy.source.clone(),
             start: ends.start.clone()?,
             payload: payload?,
@@ -145,6 +155,7 @@ pub(crate) fn read(
     let named_outputs = ends.named_outputs.into_iter().map(|(_, topic)| topic);
     Ok(PipelineDraft {
         name,
+        stored_name,
         source: ends.source,
         outputs: ends.output.into_iter().chain(named_outputs).collect(),
         has_consumer: ends.consumer.is_some(),
@@ -312,6 +323,8 @@ pub(crate) const PIPELINE_TABLE: TableKeys = TableKeys {
         sources::SOURCES.entry,
         sources::EXCLUDE_SOURCES.entry,
         start::START.entry,
+        rename::RENAMED_FROM.entry,
+        rename::SEPARATE_FROM.entry,
         output::OUTPUT.entry,
         output::OUTPUTS.entry,
         filter::FILTER.entry,

@@ -9,6 +9,7 @@ mod forms;
 mod keys;
 mod offsets;
 mod order;
+mod rename;
 mod sources;
 mod strict;
 mod tenants;

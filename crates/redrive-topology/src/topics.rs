@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::duration;
-use crate::key::{Key, Setting, key, table};
+use crate::key::{Key, Kind, Setting, key, table};
 use crate::kind::{CENTURY, Durations, Numbers, Parsed, TEXT, days};
 use crate::model::{Cleanup, OwnTopic, Pipeline, Tier, TopicConfig, TopicSettings};
-use crate::name::{TopicRef, check_topic};
+use crate::name::{TOPIC, TopicRef, check_topic};
 use crate::parser::{ByteRange, ParseResult, Parser, collect_all};
 use crate::section::{Field, Section};
 use crate::shape::{Shape, TableKeys};
@@ -295,6 +295,7 @@ fn settings(section: &Section<'_>) -> TopicSettings {
         replication: REPLICATION.read(section),
         min_isr: MIN_ISR.read(section),
         config: TopicConfig::default(),
+        abandoned: ABANDONED.read(section),
     };
     if let (Some(replication), Some(min_isr)) = (settings.replication, settings.min_isr)
         && min_isr > replication
@@ -320,6 +321,11 @@ const REPLICAS: Parsed<Option<u16>> = Parsed(Shape::OrWord(&Shape::Integer, &"br
         return Err(field.wrong_type("a whole number or `\"broker\"`"));
     }
     field.word(&[("broker", None)])
+});
+
+const TOPIC_NAMES: Parsed<Vec<TopicName>> = Parsed(Shape::OneOrMore(&Shape::Text), |field| {
+    let name = |item: &Field<'_>| TOPIC.parse(item).map(|topic| topic.name);
+    collect_all(field.one_or_more().iter().map(name))
 });
 
 pub(crate) const TOPICS: Key = key(
@@ -372,6 +378,13 @@ table!(
         &Shape::TableWithTiers(&TOPIC_NAMES_TABLE),
         r#"Overrides topic names. A tier's key looks like `"retry.5s"`, and may name a removed tier that still has records. Default: empty."#,
     );
+
+    const ABANDONED: Setting<Vec<TopicName>> = key(
+        "abandoned",
+        &TOPIC_NAMES,
+        "Confirms that a [changed pipeline](../operations/topology-changes.md#rename-a-topic) leaves these topics behind, with their unread records, dead letters or state. Default: {default}.",
+    )
+    .with_default("[]");
 
     const CONFIG: Key = key(
         "config",

@@ -36,6 +36,7 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         app: "shop".to_owned(),
         name: "payments".into(),
         group: "shop.payments".into(),
+        separate_from: Vec::new(),
         source: TopicName::new("payments.in"),
         start: Start::Earliest,
         payload: Default::default(),

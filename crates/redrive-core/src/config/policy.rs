@@ -30,8 +30,10 @@ mod failure;
 /// The engine's configuration for one pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// The pipeline name, for audit records.
+    /// The pipeline's name in the topology file.
     pub name: String,
+    /// The name under which the pipeline first ran, if that was another.
+    pub renamed_from: Option<String>,
     /// The topic that the tasks read. Without `sources`, it is the first part of every origin.
     pub source: TopicName,
     /// The control topic, which carries operator requests.
@@ -112,6 +114,7 @@ impl Default for Policy {
         let unnamed = TopicName::new("");
         Self {
             name: String::new(),
+            renamed_from: None,
             source: unnamed.clone(),
             control: unnamed.clone(),
             replay: unnamed,
@@ -172,6 +175,11 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// The pipeline's name in everything that Kafka or a handler stores. A rename does not change it.
+    pub fn stored_name(&self) -> &str {
+        self.renamed_from.as_deref().unwrap_or(&self.name)
+    }
+
     /// Whether a record's source topic is its tenant, for scheduling only.
     pub const fn topics_take_turns(&self) -> bool {
         self.sources.is_some() && self.tenants.is_none() && self.consumer.is_none()

@@ -117,7 +117,9 @@ impl RequestTemplate {
                 forward.push(key);
             }
         }
-        let event_source = value::text(&format!("/{}/{}", pipeline.app, pipeline.name).into());
+        // CloudEvents identifies an event by its source and its id, so a rename must keep both.
+        let event_source = format!("/{}/{}", pipeline.app, pipeline.stored_name());
+        let event_source = value::text(&event_source.into());
         let event_type = pipeline
             .policy
             .sources

@@ -59,7 +59,7 @@ fn has_heartbeat(
     let reader = RangeReader::open(&topology.kafka, pipeline, Isolation::Uncommitted)?;
     let all = reader.bounds(&topology.bulletins.name)?;
     let recent = reader.since(all, |_| now.minus(RESPONSE_TIMEOUT))?;
-    let prefix = format!("{}/", pipeline.name);
+    let prefix = format!("{}/", pipeline.stored_name());
     let mut is_running = BTreeMap::new();
     reader.read(&recent, |_, record| {
         if let Some(worker) = record.key.filter(|key| key.starts_with(prefix.as_bytes())) {

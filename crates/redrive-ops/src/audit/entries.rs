@@ -69,7 +69,7 @@ pub(crate) fn newest(
                         .and_then(|json| serde_json::from_slice::<StoredEntry>(&json).ok()),
                 );
             })?;
-            stored.retain(|entry| entry.pipeline == client.pipeline.name);
+            stored.retain(|entry| entry.pipeline == client.pipeline.stored_name());
             stored.reverse();
             stored.retain(|entry| {
                 entry

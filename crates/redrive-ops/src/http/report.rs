@@ -44,8 +44,9 @@ async fn history(
 ) -> Result<Response, ApiError> {
     let Path(name) = pipeline?;
     let lag = feed.latest().ok_or_else(ApiError::not_ready)?;
-    let history = feed
-        .history(&name)
+    let history = lag
+        .pipeline(&name)
+        .and_then(|pipeline| feed.history(pipeline))
         .ok_or_else(|| ApiError::no_pipeline(&name, &lag.names()))?;
     Ok(respond(
         run_blocking(move || serde_json::to_vec(&history)).await,

@@ -22,7 +22,7 @@ pub(super) const DEPARTURE_SHOWN: Duration = Duration::from_secs(3_600);
 /// Any client that may write heartbeats chooses the names.
 const MAX_DEPARTED: usize = 1_000;
 
-/// Heartbeats by record key. Clones share the cache.
+/// Heartbeats by record key, which starts with the stored name of the pipeline. Clones share the cache.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatCache {
     posted: Arc<Mutex<BTreeMap<String, CachedHeartbeat>>>,

@@ -104,7 +104,7 @@ impl Collector {
                 if self
                     .pipelines
                     .iter()
-                    .any(|(gauge, _)| key.starts_with(gauge.pipeline().name.as_bytes()))
+                    .any(|(gauge, _)| key.starts_with(gauge.pipeline().stored_name().as_bytes()))
                 {
                     self.board.ingest(key, value, now);
                 } else {
@@ -191,8 +191,8 @@ impl Refresh<'_> {
         let began = (self.clocks)();
         // Read heartbeats before offsets. A later head could be past records that the offsets still
         // count.
-        let live = self.board.live(&gauge.pipeline().name, began.mono);
-        let departed = self.board.departed(&gauge.pipeline().name, began.mono);
+        let live = self.board.live(gauge.pipeline().stored_name(), began.mono);
+        let departed = self.board.departed(gauge.pipeline().stored_name(), began.mono);
         let mut now = began;
         let read = gauge.read(|| {
             now = (self.clocks)();
@@ -224,7 +224,7 @@ impl Refresh<'_> {
         if sample.live_workers.reads_beyond(gauge.pipeline()) {
             gauge.discover_tiers();
         }
-        self.board.note(&lag.pipeline, tracker.learnt.clone());
+        self.board.note(lag.stored_name(), tracker.learnt.clone());
         if is_refused {
             lag.exit_code = 2;
         }

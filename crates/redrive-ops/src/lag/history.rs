@@ -38,7 +38,7 @@ pub(crate) struct History {
     day: Series,
 }
 
-/// The history of every pipeline that has a report. Clones share it.
+/// The history of every pipeline that has a report, by its stored name. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Histories(Arc<Mutex<BTreeMap<String, Recorder>>>);
 
@@ -68,7 +68,7 @@ impl Histories {
                 intervals: Default::default(),
                 publish_at: now.plus(PUBLISH_INTERVAL),
             };
-            let recorder = all.entry(report.pipeline.clone()).or_insert_with(new);
+            let recorder = all.entry(report.stored_name().to_owned()).or_insert_with(new);
             let sample = recorder.sampler.sample(report);
             let History { hour, day } = &mut recorder.history;
             let [of_hour, of_day] = &mut recorder.intervals;

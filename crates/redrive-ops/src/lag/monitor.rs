@@ -65,8 +65,8 @@ impl Feed {
         self.failures.borrow().get(pipeline).cloned()
     }
 
-    pub(crate) fn history(&self, pipeline: &str) -> Option<History> {
-        self.histories.of(pipeline)
+    pub(crate) fn history(&self, pipeline: &PipelineLag) -> Option<History> {
+        self.histories.of(pipeline.stored_name())
     }
 
     fn update(&self, lag: Lag, now: Monotonic) {

@@ -164,6 +164,14 @@ pub struct PipelineLag {
     pub evidence: Evidence,
 }
 
+impl PipelineLag {
+    /// The name in the keys of its heartbeats, which is also that in its group.
+    pub(super) fn stored_name(&self) -> &str {
+        let name = self.group.split_once('.').map(|(_, name)| name);
+        name.unwrap_or(&self.pipeline)
+    }
+}
+
 /// A worker that no longer sends heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DepartedWorker {

@@ -43,6 +43,7 @@ const INTERRUPTED_AFTER: Duration = Duration::from_secs(10);
 #[serde(default)]
 pub struct Job {
     pub id: String,
+    /// The name under which its pipeline first ran.
     pub(crate) pipeline: String,
     pub by: String,
     pub ticket: Option<String>,
@@ -272,7 +273,7 @@ impl<'a> JobStore<'a> {
             .filter_map(|key| str::from_utf8(key.strip_prefix(b"job/")?).ok());
         let mut jobs: Vec<Job> = ids
             .filter_map(|id| table.job(id, self.client.now()))
-            .filter(|job| job.pipeline == self.client.pipeline.name)
+            .filter(|job| job.pipeline == self.client.pipeline.stored_name())
             .collect();
         jobs.sort_by_key(|job| std::cmp::Reverse(job.started));
         Ok(jobs)
@@ -358,10 +359,12 @@ impl<'a> JobStore<'a> {
 
     pub(super) fn job_in(&self, table: &JobTable, id: &ReplayId) -> Result<Option<Job>, DlqError> {
         match table.job(id.as_str(), self.client.now()) {
-            Some(job) if job.pipeline != self.client.pipeline.name => {
+            Some(job) if job.pipeline != self.client.pipeline.stored_name() => {
+                let mut pipelines = self.client.topology.pipelines.iter();
+                let owner = pipelines.find(|pipeline| pipeline.stored_name() == job.pipeline);
+                let name = owner.map_or(&job.pipeline, |pipeline| &pipeline.name);
                 Err(DlqError::Input(format!(
-                    "job `{id}` belongs to pipeline `{}`\nhint: --pipeline {}",
-                    job.pipeline, job.pipeline
+                    "job `{id}` belongs to pipeline `{name}`\nhint: --pipeline {name}"
                 )))
             }
             None if table.entries.contains_key(format!("job/{id}").as_bytes()) => {

@@ -150,7 +150,7 @@ impl<'a> Replayer<'a> {
             });
         }
         let job = Job {
-            pipeline: self.client.pipeline.name.clone(),
+            pipeline: self.client.pipeline.stored_name().to_owned(),
             ticket: action.actor.ticket.clone(),
             receipts_from: CaseReader::new(self.client).case_ends()?,
             ..plan.job(id, order, &action.actor.by)

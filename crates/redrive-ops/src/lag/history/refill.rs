@@ -10,7 +10,7 @@ use redrive_kafka::client::config::Isolation;
 use redrive_kafka::client::error::OpsError;
 use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_kafka::reader::scan::Scan;
-use redrive_topology::model::Topology;
+use redrive_topology::model::{Pipeline, Topology};
 
 /// A new pipeline has no history, so the search for it would read all heartbeats.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ pub(super) fn refill(
     let mut missing: BTreeSet<_> = topology
         .pipelines
         .iter()
-        .map(|pipeline| &*pipeline.name)
+        .map(Pipeline::stored_name)
         .collect();
     let mut size = FIRST_WINDOW;
     while unread.from < unread.to && !missing.is_empty() {
