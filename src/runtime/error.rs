@@ -160,6 +160,7 @@ impl From<VerifyError> for RunError {
         let ended = match &error {
             VerifyError::Admin(error) => Ended::of(error.into()),
             VerifyError::Topics { .. } | VerifyError::Session { .. } => Ended::NeedsPerson,
+            VerifyError::Changed { .. } => Ended::BadConfiguration,
         };
         Self::new(ended, error)
     }

@@ -19,6 +19,7 @@ use redrive_core::time::Monotonic;
 use redrive_kafka::admin::{StartupCheck, Verified, VerifyError};
 use redrive_kafka::client::cause::{Cause, Layer};
 use redrive_kafka::client::error::{AdminError, ClientError};
+use redrive_kafka::restore::deployment;
 use redrive_kafka::restore::source_check::{SourceCheck, Sources};
 use redrive_kafka::transaction::RetryDecision;
 use redrive_topology::model::Topology;
@@ -39,7 +40,7 @@ const JOIN_UNCHECKED_AFTER: Duration = Duration::from_secs(10);
 /// A worker joins a rebalancing group after this. The rebalance may be waiting for this very member.
 const JOIN_REBALANCE_AFTER: Duration = Duration::from_secs(2);
 
-/// Verifies the topics, retrying until the brokers respond. Returns `None` on shutdown.
+/// Verifies the topics and the names of the pipelines, retrying until the brokers respond. Returns `None` on shutdown.
 pub(super) fn until_verified(
     topology: &Topology,
     reporters: &mut [Reporter],
@@ -51,7 +52,10 @@ pub(super) fn until_verified(
     let mut wait = Wait::begin(clock);
     loop {
         let timeout = wait.elapsed().clamp(FIRST_TIMEOUT, LONGEST_TIMEOUT);
-        let detail = match check.attempt(timeout) {
+        let attempt = check.attempt(timeout).and_then(|verified| {
+            deployment::startup::check(topology, &verified.topics).map(|()| verified)
+        });
+        let detail = match attempt {
             Ok(verified) => {
                 wait.over(reporters);
                 return Ok(Some(verified));
@@ -59,11 +63,7 @@ pub(super) fn until_verified(
             Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
                 error.to_string().replace('\n', "; ")
             }
-            Err(
-                error @ (VerifyError::Admin(_)
-                | VerifyError::Topics { .. }
-                | VerifyError::Session { .. }),
-            ) => return Err(error.into()),
+            Err(error) => return Err(deployment::startup::explain(topology, error).into()),
         };
         wait.should_continue(reporters, &detail);
         match ended.recv_timeout(PAUSE) {

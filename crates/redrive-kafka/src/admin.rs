@@ -4,7 +4,7 @@
 //! never deletes or shrinks a topic. The only setting that it changes is `max.message.bytes` of
 //! redrive's own topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
@@ -61,6 +61,12 @@ pub enum VerifyError {
         list: String,
         hint: &'static str,
     },
+    /// The topology would repeat or abandon the records of what is deployed.
+    #[error("a change of the topology is refused:{list}")]
+    Changed {
+        /// One line per refusal, with its remedy.
+        list: String,
+    },
 }
 
 /// Cluster facts that were collected during startup verification.
@@ -74,6 +80,8 @@ pub struct Verified {
     pub warnings: Vec<SettingWarning>,
     /// Keyed by pipeline name.
     pub pipelines: BTreeMap<String, VerifiedPipeline>,
+    /// The names of all topics that the principal may describe.
+    pub topics: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,9 +122,7 @@ pub fn plan(topology: &Topology) -> Result<TopicPlan, AdminError> {
         match session(&brokers, topology, pipeline) {
             Ok(_) => {}
             Err(VerifyError::Admin(error)) => return Err(error),
-            Err(refused @ (VerifyError::Session { .. } | VerifyError::Topics { .. })) => {
-                plan.add_warning(&pipeline.group, refused.to_string());
-            }
+            Err(refused) => plan.add_warning(&pipeline.group, refused.to_string()),
         }
     }
     Ok(plan)
@@ -330,6 +336,7 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         plan,
         found,
         drained,
+        listed,
     } = inspection;
     if !plan.only_grows() {
         let list = plan
@@ -378,6 +385,7 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         drained,
         warnings: startup_warnings(&plan, &found),
         pipelines,
+        topics: listed,
     })
 }
 
@@ -429,6 +437,7 @@ struct ClusterInspection {
     plan: TopicPlan,
     found: TopicDescriptions,
     drained: Drained,
+    listed: BTreeSet<String>,
 }
 
 /// Builds the plan and validates each change with the brokers.
@@ -481,6 +490,7 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
         plan,
         found,
         drained,
+        listed,
     })
 }
 

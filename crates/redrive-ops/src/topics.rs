@@ -10,7 +10,7 @@ use redrive_kafka::admin::plan::{
 };
 use redrive_kafka::admin::{self, VerifyError};
 use redrive_kafka::client::error::AdminError;
-use redrive_kafka::restore::deployment::Deployment;
+use redrive_kafka::restore::deployment::{Deployment, startup};
 use redrive_topology::model::{Pipeline, Topology};
 
 pub use redrive_kafka::admin::offline::{NewTopic, OwnTopics};
@@ -244,7 +244,11 @@ fn steps<'a>(planned: &'a PlannedChange, raise: Option<&Raise>) -> Vec<Step<'a>>
 /// Fails if workers would refuse to start, given the result of [`Plan::of_topics`].
 pub fn readiness(plan: Result<Plan<'_>, AdminError>) -> Result<Readiness, VerifyError> {
     let plan = plan.map_err(VerifyError::Admin);
-    match plan.and_then(|plan| admin::check_runnable(plan.topology, &plan.changes)) {
+    let check = |Plan { topology, changes, .. }: Plan<'_>| {
+        admin::check_runnable(topology, &changes).map_err(|error| startup::explain(topology, error))?;
+        startup::list_and_check(topology)
+    };
+    match plan.and_then(check) {
         Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
             Ok(Readiness::Unreachable(error.to_string()))
         }

@@ -382,7 +382,7 @@ table!(
     const ABANDONED: Setting<Vec<TopicName>> = key(
         "abandoned",
         &TOPIC_NAMES,
-        "Confirms that a [changed pipeline](../operations/topology-changes.md#rename-a-topic) leaves these topics behind, with their unread records, dead letters or state. Default: {default}.",
+        "Confirms that a [changed pipeline](../operations/topology-changes.md#rename-a-topic) leaves these source, input, state, cases or dead letter topics behind, with their contents. Default: {default}.",
     )
     .with_default("[]");
 

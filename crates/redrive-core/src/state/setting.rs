@@ -17,6 +17,8 @@ pub enum Setting {
     Loss,
     /// The [last commit](crate::state::last_commit::CommitEntry) that wrote to this partition.
     Commit,
+    /// The names of the cases topic and the dead letter topic.
+    Stores,
 }
 
 impl Setting {
@@ -30,6 +32,7 @@ impl Setting {
             Self::Placement => b"\0\0\0\x01t\0\0\0\x09placement",
             Self::Loss => b"\0\0\0\x01t\0\0\0\x04loss",
             Self::Commit => b"\0\0\0\x01t\0\0\0\x06commit",
+            Self::Stores => b"\0\0\0\x01t\0\0\0\x06stores",
         }
     }
 
@@ -42,6 +45,7 @@ impl Setting {
             Self::Placement,
             Self::Loss,
             Self::Commit,
+            Self::Stores,
         ]
         .into_iter();
         all.find(|setting| setting.key() == key)

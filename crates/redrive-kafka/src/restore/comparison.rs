@@ -10,14 +10,12 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use crate::client::config;
-use crate::client::connection::polls;
 use crate::client::context::CallbackContext;
-use crate::client::lookup::LookupConsumer;
-use crate::client::offsets::{self, Place};
+use crate::client::offsets;
 use crate::client::raw::{self, DescribedTopic};
 use crate::restore::committed::{self, Committed};
 use crate::restore::entries::{NotRead, RestoredState};
+use crate::restore::other_group::OtherGroup;
 use crate::restore::start::LogRange;
 use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition, TopicName};
@@ -27,8 +25,10 @@ use redrive_core::state::{LanePosition, PositionAccuracy};
 use redrive_telemetry::event::resume::ResumeWarning;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// A client for another group has to connect first.
-const OTHER_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
+mod source;
+mod stores;
+
+pub(super) use source::LATEST_REFUSAL;
 
 pub(super) struct Comparison<'a> {
     pub(super) kafka: &'a Kafka,
@@ -111,8 +111,9 @@ impl Comparison<'_> {
         owner: Owner,
     ) -> Result<(), NotRead> {
         self.check_sources(state)?;
-        self.check_names(committed, state)?;
-        self.check_source(state)?;
+        self.check_group(committed, state)?;
+        stores::check(self, partition, committed, state)?;
+        source::check(self, partition, committed, state)?;
         self.check_order(committed, state)?;
         if owner == Owner::Stopped {
             self.check_ids(partition, committed, state)?;
@@ -130,7 +131,9 @@ impl Comparison<'_> {
     /// For a pipeline without positions. A misspelled group would start it at the beginning.
     pub(super) fn check_start(&self) -> Result<(), NotRead> {
         for group in self.pipeline.start.groups() {
-            if self.has_read_a_source(group)? == Some(false) {
+            let offsets = OtherGroup::open(self.kafka, self.pipeline, group)?;
+            let is_source = |topic: &TopicName| self.pipeline.has_source(topic);
+            if !offsets.places(is_source).is_empty() && !offsets.has_offset(is_source)? {
                 return refuse(&format!(
                     "the start group `{group}` has no offsets for the source, so every record would be \
                      handled; correct its name, or set `start = \"earliest\"`"
@@ -138,22 +141,6 @@ impl Comparison<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Whether a group has an offset for a source topic. `None` if no such topic exists.
-    pub(super) fn has_read_a_source(&self, group: &str) -> Result<Option<bool>, NotRead> {
-        let mut config = config::uncommitted_consumer(self.kafka, self.pipeline);
-        let client = LookupConsumer::new(config.set("group.id", group), self.kafka)?;
-        let is_source = |(topic, _): &Place| match &self.pipeline.policy.sources {
-            Some(sources) => sources.matches(topic.as_str()),
-            None => *topic == self.pipeline.source,
-        };
-        let mut places = offsets::all_places(&client.0, OTHER_GROUP_TIMEOUT)?;
-        places.retain(is_source);
-        // The request only times out if access to the group is denied. The client has the cause.
-        let found = offsets::committed(&client.0, &places, OTHER_GROUP_TIMEOUT)
-            .inspect_err(|_| polls().for_each(|()| client.serve()))?;
-        Ok((!places.is_empty()).then_some(!found.is_empty()))
     }
 
     /// Checks a tier for which the task has no position. An owner commits one before it writes to a
@@ -176,28 +163,24 @@ impl Comparison<'_> {
         ))
     }
 
-    fn check_names(&self, committed: &Committed, state: &RestoredState) -> Result<(), NotRead> {
-        let now = self.topology;
-        let group = &self.pipeline.group;
-        let mut hashes = committed.hashes.values();
-        if hashes.any(|hashes| hashes.stores != now.hashes.stores) {
-            return refuse(&format!(
-                "`topics.names` has changed for `state`, `cases` or `dlq`, which would abandon the contents \
-                 of the old topic; revert the change, or drain the pipeline, stop all workers and reset \
-                 all offsets of group `{group}` to their current values"
-            ));
+    /// A pipeline with another name can have the old one's state through `topics.names`.
+    fn check_group(&self, committed: &Committed, state: &RestoredState) -> Result<(), NotRead> {
+        let Pipeline { app, group, .. } = self.pipeline;
+        let Some(old) = state.settings.group().filter(|old| old != group) else {
+            return Ok(());
+        };
+        if committed.mark.is_some() || committed.has_offset(Lane::Source) {
+            return Ok(());
         }
-        match state.settings.change_to(&now.settings, Setting::Group) {
-            Some(change) if committed.mark.is_none() && !committed.has_offset(Lane::Source) => {
-                refuse(&format!(
-                    "the group that uses `{}` has changed {change}, and two groups would handle each \
-                     record twice; revert the name of the app or pipeline, or drain and stop the old \
-                     pipeline and copy its offsets to the new group",
-                    self.pipeline.state.name
-                ))
-            }
-            Some(_) | None => Ok(()),
-        }
+        let line = match old.split_once('.') {
+            Some((old_app, name)) if old_app == app => continuation(self.pipeline, name),
+            Some((old_app, _)) => format!("keep `app = \"{old_app}\"`"),
+            None => "revert the name of the app or pipeline".to_owned(),
+        };
+        refuse(&format!(
+            "`{}` belongs to group `{old}`, and group `{group}` would handle its records again; {line}",
+            self.pipeline.state.name
+        ))
     }
 
     /// Keys would change their form or their task, also those of retries and dead letters.
@@ -214,16 +197,6 @@ impl Comparison<'_> {
                  change, and use a new pipeline name as in docs/reference/sources.md#move-to-sources"
             )))
         })
-    }
-
-    fn check_source(&self, state: &RestoredState) -> Result<(), NotRead> {
-        if state.deferrals.has_other_source(&self.pipeline.source) {
-            return refuse(
-                "`source` has changed, but the old topic has deferred records; revert the change until \
-                 `redrive lag` shows none",
-            );
-        }
-        Ok(())
     }
 
     fn check_order(&self, committed: &Committed, state: &RestoredState) -> Result<(), NotRead> {
@@ -337,8 +310,8 @@ impl Comparison<'_> {
             }
             if self.unread(partition, position)? > 0 {
                 return refuse(&format!(
-                    "`{topic}` has unread records, but the topology no longer names it; set \
-                     `topics.names.\"{name}\"` to it until it is drained, or delete it to discard them"
+                    "`{topic}` has unread records, but the topology no longer names it; keep \
+                     `topics.names.\"{name}\" = \"{topic}\"` until it is drained, or delete it to discard them"
                 ));
             }
         }
@@ -377,7 +350,16 @@ impl Comparison<'_> {
     }
 }
 
-fn refuse<T>(reason: &str) -> Result<T, NotRead> {
+/// The change of the file with which `pipeline` continues the one that first had the name `old`.
+pub(super) fn continuation(pipeline: &Pipeline, old: &str) -> String {
+    if old == pipeline.name {
+        "remove `renamed-from`".to_owned()
+    } else {
+        format!("write `renamed-from = \"{old}\"`")
+    }
+}
+
+pub(super) fn refuse<T>(reason: &str) -> Result<T, NotRead> {
     Err(NotRead::Unusable(format!(
         "{reason}; see docs/operations/topology-changes.md"
     )))

@@ -1,7 +1,7 @@
 //! Compares a topology with what is deployed, before a rollout.
 //!
-//! The refusals are those of a starting task. This module adds the changes that a
-//! task accepts, and what an operator should know about them.
+//! The refusals are those of a starting process and of its tasks. This module adds the changes that
+//! they accept, and what an operator should know about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -20,15 +20,19 @@ use crate::restore::committed::Committed;
 use crate::restore::comparison::{Comparison, Owner};
 use crate::restore::entries::{Entries, NotRead, RestoredState};
 use crate::transaction::stored_topology::StoredTopology;
-use redrive_core::record::position::{Lane, Partition};
+use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::Placed;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod leftovers;
+mod predecessor;
+mod source_list;
+pub mod startup;
 
 pub use leftovers::{Leftover, LeftoverTopic};
+use predecessor::Predecessor;
 
 /// The first request also has to connect.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -152,7 +156,8 @@ impl Findings {
                  exceeded until the jobs that are open now have ended",
             );
         }
-        self.add_other_readers(&comparison, topology, leftovers)?;
+        self.add_other_readers(topology, pipeline, leftovers, has_positions)?;
+        source_list::check(kafka, pipeline)?;
         if !has_positions {
             comparison.check_start()?;
         }
@@ -187,9 +192,10 @@ impl Findings {
         let now = comparison.topology.hashes;
         let hashes = committed.hashes.get(&Lane::Control);
         let source = state.positions.get(&policy.name_of(Lane::Source));
+        let is_abandoned = |topic: &TopicName| comparison.pipeline.topics.abandoned.contains(topic);
         match source.filter(|position| position.topic != policy.source) {
-            Some(old) if comparison.unread(partition, old)? > 0 => self.warn(format!(
-                "`source` has changed, and `{}` has unread records, to which the pipeline does not return",
+            Some(old) if is_abandoned(&old.topic) && comparison.unread(partition, old)? > 0 => self.warn(format!(
+                "`source` has changed, and the unread records of `{}` are abandoned",
                 old.topic
             )),
             Some(old) => self.safe(format!("`source` has changed from `{}`", old.topic)),
@@ -234,13 +240,13 @@ impl Findings {
     /// A pipeline that this one replaces handles the same records as long as it runs.
     fn add_other_readers(
         &mut self,
-        comparison: &Comparison<'_>,
         topology: &Topology,
+        pipeline: &Pipeline,
         leftovers: &[Leftover],
+        has_positions: bool,
     ) -> Result<(), NotRead> {
-        let start_groups = comparison.pipeline.start.groups();
         for other in &topology.pipelines {
-            if other.name != comparison.pipeline.name && start_groups.contains(&other.group) {
+            if other.name != pipeline.name && pipeline.start.groups().contains(&other.group) {
                 self.warn(format!(
                     "it starts where pipeline `{}` stops, which is still in the file; whenever both \
                      run, both handle every record",
@@ -248,14 +254,32 @@ impl Findings {
                 ));
             }
         }
-        for other in leftovers {
-            if comparison.has_read_a_source(&other.group)? == Some(true) {
-                self.warn(format!(
+        let mut is_first_reader = true;
+        for other in predecessor::candidates(pipeline, leftovers) {
+            let is_checked = !has_positions || other.pipeline == pipeline.name;
+            let found = if is_checked {
+                Predecessor::find(&topology.kafka, pipeline, other)?
+            } else {
+                Predecessor::by_offsets(&topology.kafka, pipeline, other)?
+            };
+            let Some(found) = found else { continue };
+            is_first_reader = false;
+            match is_checked.then(|| found.check()) {
+                Some(Err(error)) => self.add_failure(error),
+                Some(Ok(())) | None => self.warn(format!(
                     "pipeline `{}` has read the same source; if this one replaces it, stop it first, \
                      or both handle every record",
                     other.pipeline
-                ));
+                )),
             }
+        }
+        if let Some(old) = &pipeline.policy.renamed_from
+            && !has_positions
+            && is_first_reader
+        {
+            self.warn(format!(
+                "no pipeline `{old}` has run on this cluster, so it starts at `start` under that name"
+            ));
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use redrive_core::config::policy::{OrderKey, Source};
 use redrive_core::config::sources::Placement;
 use redrive_core::record::headers::Packed;
 use redrive_core::record::pointer::Pointer;
+use redrive_core::record::position::TopicName;
 use redrive_core::state::deferred::is_deferral_key;
 use redrive_core::state::guard::{Precision, fingerprint};
 use redrive_core::state::{Setting, StateEntry};
@@ -59,7 +60,7 @@ impl StoredTopology {
         let location = |source| location(source, unwrap);
         let policy = &pipeline.policy;
         let order = &pipeline.policy.order;
-        let stores = [&pipeline.state, &pipeline.cases, &pipeline.dead_letter];
+        let stores = stores(pipeline).map(TopicName::as_str);
         // These texts are stored, so they must not change.
         let placement = policy
             .sources
@@ -90,6 +91,8 @@ impl StoredTopology {
             OrderKey::Value(pointer) => field(pointer, unwrap),
         };
         settings.insert(Setting::Key, key);
+        let [_, cases, dead_letters] = stores;
+        settings.insert(Setting::Stores, format!("{cases}\n{dead_letters}"));
         if order.is_guarded() {
             let unit = match policy.version_precision {
                 Precision::Milliseconds => "",
@@ -102,7 +105,7 @@ impl StoredTopology {
         }
         Self {
             hashes: Hashes {
-                stores: hash(stores.map(|topic| topic.name.as_str())),
+                stores: hash(stores),
                 lanes: hash(lanes),
                 ids: hash([ids.as_str()]),
                 has_offset_guard: Some(order.uses_offsets()),
@@ -163,6 +166,11 @@ impl Hashes {
         })
     }
 
+    /// Whether these are the names of the [`stores`].
+    pub(crate) fn has_stores(self, names: [&TopicName; 3]) -> bool {
+        self.stores == hash(names.map(TopicName::as_str))
+    }
+
     /// Whether topic names or ids differ.
     pub(crate) fn differ_from(self, other: Self) -> bool {
         (self.stores, self.lanes, self.ids) != (other.stores, other.lanes, other.ids)
@@ -201,6 +209,17 @@ impl Settings {
         })
     }
 
+    /// The group that has used the state.
+    pub(crate) fn group(&self) -> Option<&str> {
+        Some(self.0.get(&Setting::Group)?.trim_matches('`'))
+    }
+
+    /// The cases topic and the dead letter topic that go with the state.
+    pub(crate) fn stores(&self) -> Option<[TopicName; 2]> {
+        let (cases, dead_letters) = self.0.get(&Setting::Stores)?.split_once('\n')?;
+        Some([cases, dead_letters].map(TopicName::new))
+    }
+
     pub(crate) fn uses_offsets(&self) -> bool {
         self.0
             .get(&Setting::Version)
@@ -232,6 +251,11 @@ impl Settings {
             .any(|old| new.lines().any(|new| continues(old, new)));
         (!overlaps).then(|| format!("from {old} to {new}").replace('\n', " or "))
     }
+}
+
+/// The state, cases and dead letter topics, in which the group has no offsets.
+pub(crate) fn stores(pipeline: &Pipeline) -> [&TopicName; 3] {
+    [&pipeline.state, &pipeline.cases, &pipeline.dead_letter].map(|topic| &topic.name)
 }
 
 /// One state entry with such a key for each task that writes any.
@@ -326,8 +350,8 @@ mod tests {
         let stored = StoredTopology::of(&fixture::pipeline("p"));
         let checkpoint = Bytes::from_static(b"\0\0\0\x01p\0\0\0\x06source");
         for (key, expected) in [
-            (checkpoint, Setting::Group),
-            (body_key(Offset(0)), Setting::Key),
+            (checkpoint, vec![Setting::Group, Setting::Stores]),
+            (body_key(Offset(0)), vec![Setting::Key]),
         ] {
             let mut transaction = Transaction {
                 id: TransactionId(1),
@@ -347,7 +371,8 @@ mod tests {
             let added = transaction.writes[1..]
                 .iter()
                 .map(|write| write.key.as_deref());
-            assert_eq!(Vec::from_iter(added), [Some(expected.key())]);
+            let expected = expected.into_iter().map(|setting| Some(setting.key()));
+            assert_eq!(Vec::from_iter(added), Vec::from_iter(expected));
         }
     }
 
@@ -368,6 +393,8 @@ mod tests {
         assert_eq!(Setting::Group.key(), b"\0\0\0\x01t\0\0\0\x05group");
         settings.set(Setting::Group, Some(b"\x01`t.p`"));
         settings.set(Setting::Key, Some(b"\x01the record key"));
+        assert_eq!(Setting::Stores.key(), b"\0\0\0\x01t\0\0\0\x06stores");
+        settings.set(Setting::Stores, Some(b"\x01t.p.cases\nt.p.dlq"));
         assert_eq!(settings, stored.settings);
         let header = Source::Header(HeaderName::from_static("rev"));
         assert_eq!(location(&header, None), "header `rev`");

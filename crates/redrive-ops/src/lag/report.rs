@@ -164,14 +164,6 @@ pub struct PipelineLag {
     pub evidence: Evidence,
 }
 
-impl PipelineLag {
-    /// The name in the keys of its heartbeats, which is also that in its group.
-    pub(super) fn stored_name(&self) -> &str {
-        let name = self.group.split_once('.').map(|(_, name)| name);
-        name.unwrap_or(&self.pipeline)
-    }
-}
-
 /// A worker that no longer sends heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DepartedWorker {
@@ -184,6 +176,12 @@ pub struct DepartedWorker {
 }
 
 impl PipelineLag {
+    /// The name in the keys of its heartbeats, which is also that in its group.
+    pub(super) fn stored_name(&self) -> &str {
+        let name = self.group.split_once('.').map(|(_, name)| name);
+        name.unwrap_or(&self.pipeline)
+    }
+
     /// The number of unacknowledged offsets that were deleted unread, whether or not a worker has
     /// skipped past them.
     pub(crate) fn lost(&self) -> u64 {

@@ -152,6 +152,16 @@ pub(super) fn shortened(mark: &str, limit: usize) -> String {
     }
 }
 
+/// Returns whether the stored list has a topic, or `None` if it is `list` itself or too long to tell.
+pub fn earlier_list<'a>(mark: &'a str, list: &TopicList) -> Option<impl Fn(&str) -> bool + use<'a>> {
+    if StartProgress::of(Some(mark), list) != StartProgress::OtherList {
+        return None;
+    }
+    field(mark, "in=")?;
+    let beginning = reader(Some(mark), list, true);
+    Some(move |topic: &str| beginning(&TopicName::new(topic)) == Beginning::New)
+}
+
 /// Returns the beginning of each topic that `list` matches now.
 pub(super) fn reader<'a>(
     mark: Option<&'a str>,
@@ -196,4 +206,26 @@ fn hash(text: &str) -> String {
 
 fn joined(items: impl Iterator<Item = impl ToString>) -> String {
     Vec::from_iter(items.map(|item| item.to_string())).join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(patterns: &[&str]) -> TopicList {
+        TopicList {
+            include: patterns.iter().copied().map(TopicPattern::new).collect(),
+            exclude: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn another_stored_list_tells_which_topics_it_had() {
+        let stored = list(&["a", "b.*"]);
+        let mark = complete_list_mark(&stored, |_| true);
+        assert!(earlier_list(&mark, &stored).is_none());
+        assert!(earlier_list(&shortened(&mark, 0), &list(&["c"])).is_none());
+        let was_listed = earlier_list(&mark, &list(&["c"])).unwrap();
+        assert_eq!(["a", "b.x", "c"].map(was_listed), [true, true, false]);
+    }
 }
