@@ -6,6 +6,13 @@
 {{- fail "topology: no `[pipeline.NAME]` table is defined; hint: run `redrive check -f FILE` for details" -}}
 {{- end -}}
 
+{{- /* In Kafka, a renamed app looks like another team's, so only its release can tell. */ -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "redrive.fullname" .) -}}
+{{- $app := (dig "data" "topology.toml" "" $installed | fromToml).app -}}
+{{- if and (kindIs "string" $app) (kindIs "string" $topology.app) (ne $app $topology.app) -}}
+{{- fail (printf "topology: `app` has changed from `%s` to `%s`, which would handle the sources again under new idempotency keys, and abandon retries and dead letters; hint: keep `app = %q`, or install the new app as another release" $app $topology.app $app) -}}
+{{- end -}}
+
 {{- range $port, $key := dict "http" "listen" "admin" "admin-listen" -}}
 {{- $number := int (get $values.ports $port) -}}
 {{- $default := ternary "0.0.0.0:9400" "127.0.0.1:9401" (eq $port "http") -}}

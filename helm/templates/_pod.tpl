@@ -3,7 +3,13 @@
 apiVersion: v1
 kind: ConfigMap
 {{ include "redrive.metadata" . }}
-{{ dict "data" (dict "topology.toml" (include "redrive.topology" .root)) | toYaml }}
+{{- $data := dict "topology.toml" (include "redrive.topology" .root) }}
+{{- /* The Job of the next upgrade reads this key of the workers' ConfigMap. */}}
+{{- $app := (include "redrive.topology" .root | fromToml).app }}
+{{- if and (eq .component "worker") (kindIs "string" $app) }}
+{{- $_ := set $data "app" $app }}
+{{- end }}
+{{ dict "data" $data | toYaml }}
 {{- with .root.Values.secrets.values }}
 ---
 apiVersion: v1
@@ -96,6 +102,11 @@ volumes:
   {{- if .checksStartup }}
   {{- /* Not a flag, because an older image would refuse it. */}}
   {{- $_ := set $env "REDRIVE_CHECK_STARTUP" (dict "value" "true") }}
+  {{- end }}
+  {{- if .checksApp }}
+  {{- /* A hook runs before the ConfigMap is updated. Unlike `lookup`, this also works for tools that only render the chart. */}}
+  {{- $deployed := dict "name" (include "redrive.fullname" .root) "key" "app" "optional" true }}
+  {{- $_ := set $env "REDRIVE_DEPLOYED_APP" (dict "valueFrom" (dict "configMapKeyRef" $deployed)) }}
   {{- end }}
   {{- if .isWorker }}
   {{- $_ := set $env "REDRIVE_INSTANCE" (dict "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.labels['apps.kubernetes.io/pod-index']"))) }}

@@ -65,5 +65,5 @@ spec:
       {{- end }}
       containers:
         {{- /* A worker's sidecar may write files that `run` loads, and this pod has none. */}}
-        {{- include "redrive.container" (merge (dict "name" "topics" "args" $args "checksStartup" (empty .Values.sidecars)) $pod) | nindent 8 }}
+        {{- include "redrive.container" (merge (dict "name" "topics" "args" $args "checksApp" true "checksStartup" (empty .Values.sidecars)) $pod) | nindent 8 }}
 {{- end }}

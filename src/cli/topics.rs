@@ -7,7 +7,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::output::print_json;
-use crate::cli::print_stderr;
+use crate::cli::{BadInput, print_stderr};
 use crate::runtime::{RunError, preflight};
 use redrive_core::text::count::counted;
 use redrive_ops::topics::{
@@ -50,6 +50,9 @@ enum TopicsCommand {
         /// and exit with 2 if that fails
         #[arg(long, env = "REDRIVE_CHECK_STARTUP")]
         check_startup: bool,
+        /// Exit with 2 if `app` differs from this. The Helm chart passes the app that its release runs
+        #[arg(long, value_name = "APP", env = "REDRIVE_DEPLOYED_APP")]
+        deployed_app: Option<String>,
         #[command(flatten)]
         view: OutputArgs,
     },
@@ -80,6 +83,13 @@ pub(crate) fn run(
     topology: &Topology,
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
+    if let TopicsCommand::Apply {
+        deployed_app: Some(deployed),
+        ..
+    } = &args.command
+    {
+        check_app(topology, deployed)?;
+    }
     if let TopicsCommand::Plan {
         before_run: true, ..
     }
@@ -136,6 +146,21 @@ pub(crate) fn run(
             Ok(exit_code(verdict))
         }
     }
+}
+
+/// In Kafka, a renamed app looks like another team's, so only its deployment can tell.
+fn check_app(topology: &Topology, deployed: &str) -> Result<(), BadInput> {
+    if topology.app == deployed {
+        return Ok(());
+    }
+    Err(BadInput::Flag {
+        what: format!(
+            "`app` has changed from `{deployed}` to `{}`, which would handle the sources again under new \
+             idempotency keys, and abandon retries and dead letters",
+            topology.app
+        ),
+        hint: format!("keep `app = \"{deployed}\"`, or install the new app as another release"),
+    })
 }
 
 /// Runs the pre-start check. It must not block a process that would have worked or waited for its

@@ -62,6 +62,15 @@ pub(crate) fn file(text: &str) -> (TempDir, PathBuf) {
 }
 
 #[test]
+fn topics_apply_refuses_another_app_than_the_deployed_one() {
+    let (_folder, path) = file(TOPOLOGY);
+    let mut command = redrive(&["topics", "apply", "-f", path.to_str().unwrap()]);
+    let (code, _, stderr) = ended(command.env("REDRIVE_DEPLOYED_APP", "store"));
+    assert_eq!(code, 2);
+    assert!(stderr.contains("keep `app = \"store\"`"), "{stderr}");
+}
+
+#[test]
 fn a_usage_error_exits_with_2_and_prints_nothing_on_stdout() {
     for arguments in [
         &[][..],

@@ -110,6 +110,8 @@ class Lifecycle(unittest.TestCase):
         with self.assertRaisesRegex(CommandError, "pre-upgrade hooks failed"):
             self.deploy(topology=UPGRADED.replace('source           = "orders"', 'sources          = ["orders"]'))
         self.assertIn("`source` has changed to `sources`", kubectl("logs", "job/shop-redrive-topics"))
+        with self.assertRaisesRegex(CommandError, "`app` has changed"):
+            self.deploy(topology=UPGRADED.replace('"shop"', '"store"', 1))
         self.assertEqual(resource("statefulset/shop-redrive")["spec"], before)
         self.wait_for_progress()
 

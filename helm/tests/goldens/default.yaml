@@ -1,5 +1,6 @@
 apiVersion: v1
 data:
+  app: shop
   topology.toml: |
     # A minimal topology: POST each record of `orders` to an HTTP handler, and retry failures after 5s, 1m and 10m.
 
@@ -111,6 +112,12 @@ spec:
           env:
             - name: REDRIVE_CHECK_STARTUP
               value: 'true'
+            - name: REDRIVE_DEPLOYED_APP
+              valueFrom:
+                configMapKeyRef:
+                  key: app
+                  name: shop-redrive
+                  optional: true
             - name: REDRIVE_LOG_FORMAT
               value: json
             - name: REDRIVE_LOG_LEVEL
