@@ -4,6 +4,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 
 use crate::binary::{Binary, CapturedLog};
+use crate::control::redrive;
 use crate::expired_offsets::delete_group;
 use crate::fixture::{TestPipeline, serve};
 use crate::handler::text_response;
@@ -12,6 +13,7 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
+mod rename;
 mod soak;
 
 const RETRIES: usize = 20;
@@ -83,6 +85,27 @@ fn assert_refused(test: &TestPipeline, topology: &str, reason: &str) {
     assert!(!worker.is_restored(), "the task started");
     worker.stop();
     assert_eq!(test.handler().calls(), calls);
+}
+
+/// For a change that `topics apply` refuses, and that ends a starting process.
+fn assert_cannot_start(topology: &str, line: &str) {
+    let (code, stdout, _) = redrive(topology, &["topics", "apply"]);
+    assert!(code == Some(2) && stdout.contains(line), "{stdout}");
+    let (code, _, stderr) = redrive(topology, &["topics", "plan", "--before-run"]);
+    assert!(code == Some(2) && stderr.contains(line), "{stderr}");
+    let (code, stderr) = Binary::fails(topology);
+    assert!(code == Some(2) && stderr.contains(line), "{stderr}");
+}
+
+fn applied(topology: String) -> String {
+    let (code, stdout, stderr) = redrive(&topology, &["topics", "apply"]);
+    assert_eq!(code, Some(0), "{stdout}{stderr}");
+    topology
+}
+
+/// Adds a line to the table `topics`.
+fn with_topics(topology: &str, line: &str) -> String {
+    topology.replace(".topics]\n", &format!(".topics]\n{line}\n"))
 }
 
 impl Worker {
@@ -213,4 +236,85 @@ fn versions_can_become_finer_but_not_coarser() {
         &test.text,
         "from field `rev` in microseconds to field `rev`",
     );
+}
+
+mod full {
+    use super::*;
+
+    fn assert_not_applied(topology: &str, reason: &str) {
+        let (code, stdout, _) = redrive(topology, &["topics", "apply"]);
+        assert!(code == Some(2) && stdout.contains(reason), "{stdout}");
+    }
+
+    #[test]
+    fn another_source_is_refused_while_it_would_skip_records_of_either_topic() {
+        let test = deployment(|draft| draft);
+        test.produce([("k", "first")]);
+        run_until(&test, &test.text, 1);
+        test.produce([("k", "unread")]);
+        let source = new_source(&test);
+        let changed = test.changed(|draft| draft.source(&source));
+        let line = format!("keep `source = \"{}\"`", test.source());
+        assert_not_applied(&changed, &line);
+        assert_refused(&test, &changed, "has unread records");
+
+        run_until(&test, &test.text, 2);
+        let latest = test.changed(|draft| draft.source(&source).start("'latest'"));
+        assert_not_applied(&latest, "write `start = \"earliest\"`");
+        assert_refused(&test, &latest, "would skip the records");
+        run_until(&test, &applied(changed), 3);
+    }
+
+    #[test]
+    fn a_topic_of_sources_is_not_replaced_while_it_has_unread_records() {
+        let kafka = Kafka::shared();
+        let test = deployment(TopologyBuilder::sources);
+        let [old, new] = ["old", "new"].map(|name| test.draft.one_of_sources(name));
+        let reading = |topic: &str| test.text.replace(&test.draft.one_of_sources("*"), topic);
+        for topic in [&old, &new] {
+            kafka.create(topic, 1, &[]);
+            kafka.produce(topic, None, &[(Some(b"k"), Some(b"first"))]);
+        }
+        run_until(&test, &reading(&old), 1);
+        kafka.produce(&old, None, &[(Some(b"k"), Some(b"unread"))]);
+
+        let line = format!("abandoned = [\"{old}\"]");
+        assert_cannot_start(&reading(&new), &line);
+        run_until(&test, &applied(with_topics(&reading(&new), &line)), 2);
+    }
+
+    #[test]
+    fn another_dead_letter_topic_is_refused_even_after_the_group_is_deleted() {
+        let test = deployment(|draft| draft);
+        test.produce([("k", "first")]);
+        run_until(&test, &test.text, 1);
+        let name = format!("names.dlq = '{}'", test.kafka.name("dlq"));
+        let renamed = with_topics(&test.text, &name);
+        let line = format!("`topics.names.dlq = \"{}\"`", test.dlq());
+        assert_cannot_start(&renamed, &line);
+        delete_group(test.kafka, &test.pipeline);
+        assert_cannot_start(&renamed, &line);
+
+        let abandoned = format!("abandoned = '{}'", test.dlq());
+        test.produce([("k", "second")]);
+        run_until(&test, &applied(with_topics(&renamed, &abandoned)), 2);
+        test.produce([("k", "third")]);
+        run_until(&test, &renamed, 3);
+    }
+
+    #[test]
+    fn the_state_is_not_abandoned_while_retries_wait() {
+        let test = deployment(|draft| draft);
+        fill_tier(&test, &test.text, test.tier(0));
+        let lines = format!(
+            "names.state = '{}'\nabandoned = '{}'",
+            test.kafka.name("state"),
+            test.pipeline.state.name
+        );
+        let renamed = with_topics(&test.text, &lines);
+        assert_cannot_start(&renamed, "is abandoned, but");
+        run_until(&test, &test.text, RETRIES);
+        test.produce([("k", "later")]);
+        run_until(&test, &applied(renamed), RETRIES + 1);
+    }
 }

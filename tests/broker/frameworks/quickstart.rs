@@ -91,6 +91,16 @@ impl Quickstart {
         self
     }
 
+    /// Declares that another file of the same app has a pipeline with this name on the same source.
+    pub(super) fn separate_from(&self, name: &str) -> Self {
+        let mut topology = self.clone();
+        let is_heading = |line: &String| line.starts_with("[pipeline.orders]");
+        let heading = topology.lines.iter().position(is_heading).unwrap();
+        let line = format!("separate-from = {name:?}");
+        topology.lines.insert(heading + 1, line);
+        topology
+    }
+
     /// Another pipeline of the same app, on the same source and handler.
     pub(super) fn sibling(&self, name: &str) -> Self {
         let output = format!("{:?}", Kafka::shared().name(name));

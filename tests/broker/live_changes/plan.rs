@@ -62,7 +62,7 @@ mod full {
     }
 
     #[test]
-    fn a_renamed_pipeline_is_listed_with_its_retries_and_as_a_second_reader() {
+    fn a_renamed_pipeline_is_refused_and_listed_with_its_retries() {
         let scene = Scene::new(1, "");
         let process = scene.run();
         scene.fail_first_revision(1);
@@ -79,8 +79,8 @@ mod full {
         let (code, printed) = command(&renamed, "topics plan");
         let left =
             format!("left behind: pipeline `{name}` is not in this file, but has topics: up to");
-        assert!(code == 1 && printed.contains(&left), "{printed}");
-        assert!(printed.contains("or both handle every record"), "{printed}");
+        assert!(code == 2 && printed.contains(&left), "{printed}");
+        assert!(printed.contains("`renamed-from = "), "{printed}");
     }
 
     #[test]

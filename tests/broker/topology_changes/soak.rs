@@ -6,14 +6,12 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::*;
-use crate::control::redrive;
 use crate::expired_offsets::committed;
 use crate::group::{expel_members, set_session_timeout};
 
 /// Creates the topics of the topology with this entry in `topics.names`, and returns its text.
 fn with_name(test: &TestPipeline, role: &str, topic: &str) -> String {
-    let names = format!(".topics]\nnames.'{role}' = '{topic}'\n");
-    applied(test.text.replace(".topics]\n", &names))
+    applied(with_topics(&test.text, &format!("names.'{role}' = '{topic}'")))
 }
 
 /// Commits the pipeline's offsets for `group` without their metadata, as Kafka's tools do.
@@ -36,14 +34,8 @@ fn copy_offsets_to(test: &TestPipeline, group: &str) {
     });
 }
 
-fn applied(topology: String) -> String {
-    let (code, stdout, stderr) = redrive(&topology, &["topics", "apply"]);
-    assert_eq!(code, Some(0), "{stdout}{stderr}");
-    topology
-}
-
 fn with_renamed_app(topology: &str) -> String {
-    applied(topology.replace("app = \"", "app = \"renamed-"))
+    topology.replace("app = \"", "app = \"renamed-")
 }
 
 #[test]
@@ -152,7 +144,9 @@ fn each_source_keeps_its_own_position_and_finished_offsets() {
     test.kafka
         .produce(&source, None, &[(None, Some(&b"more"[..])); 3]);
 
-    run_until(&test, &test.changed(|draft| draft.source(&source)), 2 + 4);
+    let changed = test.changed(|draft| draft.source(&source));
+    let abandoned = format!("abandoned = '{}'", test.source());
+    run_until(&test, &with_topics(&changed, &abandoned), 2 + 4);
     run_until(&test, &test.text, 2 + 4 + 1);
 }
 
@@ -185,13 +179,19 @@ fn a_version_moves_to_another_field_through_a_list_of_both() {
 }
 
 #[test]
-fn a_renamed_state_topic_is_refused_until_the_offsets_are_reset() {
+fn a_renamed_state_topic_is_refused_even_after_a_reset_until_it_is_abandoned() {
     let test = guarded();
-    let renamed = with_name(&test, "state", &test.kafka.name("state"));
-    test.produce([("k", r#"{"rev":1}"#)]);
-    assert_refused(&test, &renamed, "`topics.names` has changed");
+    let old = &test.pipeline.state.name;
+    let name = format!("names.state = '{}'", test.kafka.name("state"));
+    let renamed = with_topics(&test.text, &name);
+    let line = format!("`topics.names.state = \"{old}\"`");
+    assert_cannot_start(&renamed, &line);
     copy_offsets_to(&test, &test.pipeline.group);
-    run_until(&test, &renamed, 2);
+    assert_cannot_start(&renamed, &line);
+
+    test.produce([("k", r#"{"rev":1}"#)]);
+    let confirmed = with_topics(&renamed, &format!("abandoned = '{old}'"));
+    run_until(&test, &applied(confirmed), 2);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn a_new_group_does_not_read_the_tier_of_the_old_one() {
     let test = deployment(|draft| draft);
     fill_tier(&test, &test.text, test.tier(0));
     let renamed = with_renamed_app(&with_name(&test, "retry.20m", test.tier(0)));
-    assert_refused(&test, &renamed, "has no offset for it");
+    assert_refused(&test, &applied(renamed), "has no offset for it");
 }
 
 #[test]
@@ -227,11 +227,11 @@ fn a_new_group_gets_the_state_of_the_old_one_only_with_its_offsets() {
         "state",
         test.pipeline.state.name.as_str(),
     ));
-    assert_refused(&test, &renamed, "copy its offsets to the new group");
+    assert_cannot_start(&renamed, "keep `app = ");
     copy_offsets_to(&test, &format!("renamed-{}", test.pipeline.group));
     test.produce([("k", r#"{"rev":999}"#)]);
     test.produce([("k", r#"{"rev":1001}"#)]);
-    run_until(&test, &renamed, 2);
+    run_until(&test, &applied(renamed), 2);
 }
 
 #[test]
