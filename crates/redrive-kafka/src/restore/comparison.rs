@@ -20,6 +20,7 @@ use crate::restore::start::LogRange;
 use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
+use redrive_core::state::finished::FinishedField;
 use redrive_core::state::provenance::{IdMatches, Provenance};
 use redrive_core::state::{LanePosition, PositionAccuracy};
 use redrive_telemetry::event::resume::ResumeWarning;
@@ -274,7 +275,10 @@ impl Comparison<'_> {
             return Ok(());
         };
         let calls = committed.mark.map(|mark| mark.recovery).unwrap_or_default();
+        // A checkpoint is also exact while the records before finished ones are being called.
+        let finished = FinishedField::read(committed.source_metadata());
         let was_interrupted = position.standing == PositionAccuracy::AtLeast
+            || finished.is_ok_and(|finished| finished.count > 0)
             || calls.starts > 0
             || calls.in_doubt_count > 0;
         if was_interrupted
