@@ -154,6 +154,9 @@ impl Plan {
         {
             policy.tenants = None;
         }
+        if let Some(name) = self.new_name_at(now) {
+            super::swarm::rename::rename(&mut policy, name);
+        }
         if let Some(plan) = &self.out_of_order {
             policy.commit_order = match plan.orders {
                 CommitOrders::All(order) => order,

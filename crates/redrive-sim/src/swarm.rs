@@ -9,6 +9,7 @@ pub mod burst;
 pub mod change;
 pub mod handlers;
 pub mod interruption;
+pub mod rename;
 pub mod reset;
 pub mod sources;
 pub mod strict;
@@ -69,14 +70,22 @@ pub struct Swarm {
     pub change: Option<change::Change>,
 }
 
-static DEFAULTS: LazyLock<Policy> = LazyLock::new(|| {
-    let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
-                [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\n\
-                handler.http.url = 'http://localhost:8080'\nretry.tiers = ['5s']";
-    let topology = Topology::compile(text, "topology.toml", &Process);
-    let topology = topology.unwrap_or_else(|problems| panic!("{problems}"));
-    topology.pipelines[0].policy.clone()
-});
+/// The name under which every simulated pipeline first runs.
+const FIRST_NAME: &str = "orders";
+
+static DEFAULTS: LazyLock<Policy> = LazyLock::new(|| compile(FIRST_NAME, ""));
+
+/// The policy of a pipeline with the required keys and `line`.
+fn compile(name: &str, line: &str) -> Policy {
+    let text = format!(
+        "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+         [pipeline.{name}]\nsource = 'orders'\nstart = 'earliest'\n\
+         handler.http.url = 'http://localhost:8080'\nretry.tiers = ['5s']\n{line}"
+    );
+    let topology = Topology::compile(&text, "topology.toml", &Process);
+    let mut topology = topology.unwrap_or_else(|problems| panic!("{problems}"));
+    topology.pipelines.remove(0).policy
+}
 
 pub fn add(mut plan: Plan) -> Plan {
     if plan.seed < FIRST_RECORDED_SEED {

@@ -233,6 +233,8 @@ pub(crate) struct Checker {
     /// The longest time from the arrival of a source record to its commit, apart from the hot key.
     pub(crate) longest_delay: Duration,
     pub(crate) reached: Reached,
+    /// Whether processes get another name for the pipeline during the run.
+    has_renames: bool,
     /// Skips the checks that read all open records after every commit.
     pub(crate) skips_scans: bool,
     /// The backlogged topics and the order of the retries in the last transaction of each owner.
@@ -282,6 +284,7 @@ impl Checker {
             unverified: BTreeMap::new(),
             longest_delay: Duration::ZERO,
             reached: Reached::new(),
+            has_renames: !plan.renames().is_empty(),
             skips_scans: false,
             last_marks: BTreeMap::new(),
             recommitted: BTreeMap::new(),

@@ -101,6 +101,11 @@ impl SimEngine {
             let overrides = Arc::make_mut(limits).overrides.values_mut();
             overrides.for_each(|limit| limit.concurrency = None);
         }
+        if bug == Some(Bug::RenameChangesIds)
+            && let Some(name) = plan.new_name_at(now)
+        {
+            redrive_sim::swarm::rename::rename_without_line(&mut given, name);
+        }
         if bug == Some(Bug::MaxOpenNotDivided)
             && let Some(limits) = &mut given.jobs
         {

@@ -49,6 +49,10 @@ impl World {
             self.reached.insert(Situation::Swarm("table removed"));
             self.checker.table_removed();
         }
+        let mut others = self.slots.iter().flat_map(|slot| &slot.machine);
+        if others.any(|other| other.process_policy.name != machine.process_policy.name) {
+            self.reached.insert(Situation::Swarm("two names at once"));
+        }
         let all = if self.bug == Some(Bug::RateNotSplit) {
             0
         } else {

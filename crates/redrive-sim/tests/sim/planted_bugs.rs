@@ -231,6 +231,8 @@ pub(crate) enum Bug {
     PlaceNotReplayed,
     /// A job does not say that it also sends the later records of a key.
     JobNotDeclared,
+    /// A renamed pipeline makes its ids from its new name.
+    RenameChangesIds,
     /// A key gets an entry for a record that has succeeded.
     SuccessStored,
     /// Under `key`, a retry holds up its whole partition.
@@ -421,7 +423,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 46] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 47] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -467,6 +469,7 @@ impl Bug {
         (Self::TailsForgotten, "R1"),
         (Self::PlaceNotReplayed, "R1"),
         (Self::JobNotDeclared, "R1"),
+        (Self::RenameChangesIds, "R7"),
         (Self::SuccessStored, "R1"),
         (Self::SourceWaitsForRetries, "isolation"),
     ];

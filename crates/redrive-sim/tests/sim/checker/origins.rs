@@ -1,4 +1,4 @@
-//! Checks R7 with `sources`: handlers and stored records have the real origin and its ids.
+//! Checks R7 with `sources`, content ids or a rename: handlers and stored records have the real origin and its ids.
 
 use redrive_core::config::options::DefaultId;
 use redrive_core::ingest::from_source;
@@ -34,8 +34,11 @@ impl Checker {
         called: &Envelope,
     ) -> Result<(), Breach> {
         let policy = &self.policy;
+        // Otherwise no id can differ from that of the first call.
+        if !(policy.default_id.is_content() || policy.sources.is_some() || self.has_renames) {
+            return Ok(());
+        }
         let Some((root, original)) = root
-            .filter(|_| policy.default_id.is_content() || policy.sources.is_some())
             .filter(|root| root.place.topic == Topic::Source)
             .and_then(|root| Some((root, &cluster.log(root.place).at(root.offset)?.record)))
         else {

@@ -54,6 +54,7 @@ macro_rules! generated {
 // The keys of a pipeline are relative to its table.
 generated! { |plan, process|
     "memory-budget" => process.memory_bytes,
+    "renamed-from" => plan.renames().len(),
     "filter" => plan.features.runtime_inputs,
     "due" => plan.policy.due,
     "expires-after" => plan.policy.failure.expires_after,
@@ -120,7 +121,7 @@ const NOT_GENERATED: &[(&str, &str)] = &[
     ("it only supplies the values of other keys", "defaults"),
     (
         "the engine never sees it",
-        "edition app kafka http log tracing schema-registry start topics tenants.expose-names order.co-partitioned \
+        "edition app kafka http log tracing schema-registry start separate-from topics tenants.expose-names order.co-partitioned \
          order.on-exhausted",
     ),
     (

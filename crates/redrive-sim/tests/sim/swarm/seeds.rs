@@ -19,7 +19,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 72] = [
+const SITUATIONS: [&str; 73] = [
     "polls counted",
     "count restarted",
     "job without a location",
@@ -30,6 +30,7 @@ const SITUATIONS: [&str; 72] = [
     "deferred and lost",
     "deferred and cancelled",
     "table removed",
+    "two names at once",
     "resent",
     "offsets reset",
     "rewound",
