@@ -4,6 +4,7 @@
 //! derived from this one has it too. The processes that start afterwards take their names and the scope of
 //! their ids from the topology compiler.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use redrive_core::config::options::DefaultId;
@@ -38,24 +39,28 @@ impl Plan {
     }
 }
 
+/// The policy that the compiler makes of each of [`NAMES`] with `renamed-from`.
+static RENAMED: LazyLock<[Policy; 2]> =
+    LazyLock::new(|| NAMES.map(|name| compile(name, &format!("renamed-from = '{FIRST_NAME}'"))));
+
 /// Gives `policy` what depends on the name in a file with `[pipeline.NAME]` and `renamed-from`.
-pub fn rename(policy: &mut Policy, name: &str) {
-    let line = format!("renamed-from = '{FIRST_NAME}'");
-    take_names(policy, compile(name, &line));
+pub(crate) fn rename(policy: &mut Policy, name: &str) {
+    let compiled = RENAMED.iter().find(|compiled| compiled.name == name);
+    take_names(policy, compiled.expect("one of the names"));
 }
 
-/// Like [`rename`], for a file without `renamed-from`.
+/// Like a rename, for a file without `renamed-from`.
 pub fn rename_without_line(policy: &mut Policy, name: &str) {
-    take_names(policy, compile(name, ""));
+    take_names(policy, &compile(name, ""));
 }
 
-fn take_names(policy: &mut Policy, compiled: Policy) {
-    policy.name = compiled.name;
-    policy.renamed_from = compiled.renamed_from;
+fn take_names(policy: &mut Policy, compiled: &Policy) {
+    policy.name.clone_from(&compiled.name);
+    policy.renamed_from.clone_from(&compiled.renamed_from);
     if let DefaultId::Unique { scope } | DefaultId::Content { scope, .. } = &mut policy.default_id
-        && let DefaultId::Unique { scope: new } = compiled.default_id
+        && let DefaultId::Unique { scope: new } = &compiled.default_id
     {
-        *scope = new;
+        scope.clone_from(new);
     }
 }
 

@@ -34,8 +34,8 @@ impl Checker {
         called: &Envelope,
     ) -> Result<(), Breach> {
         let policy = &self.policy;
-        // Otherwise no id can differ from that of the first call.
-        if !(policy.default_id.is_content() || policy.sources.is_some() || self.has_renames) {
+        let is_checked = policy.default_id.is_content() || policy.sources.is_some() || self.has_renames;
+        if !is_checked {
             return Ok(());
         }
         let Some((root, original)) = root
