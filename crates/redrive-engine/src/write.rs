@@ -125,7 +125,11 @@ fn write_reply(
             reply.answer.to_bytes(),
         ));
     }
-    writes.push(entry(Target::Audit, None, reply.audit(policy.stored_name())));
+    writes.push(entry(
+        Target::Audit,
+        None,
+        reply.audit(policy.stored_name()),
+    ));
     if let Trace::Withdrawn(Withdrawal { note, origin, copy }) = &reply.trace {
         // A deferred record leaves its list instead.
         if body_position(note).is_none() {

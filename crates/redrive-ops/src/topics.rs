@@ -244,8 +244,11 @@ fn steps<'a>(planned: &'a PlannedChange, raise: Option<&Raise>) -> Vec<Step<'a>>
 /// Fails if workers would refuse to start, given the result of [`Plan::of_topics`].
 pub fn readiness(plan: Result<Plan<'_>, AdminError>) -> Result<Readiness, VerifyError> {
     let plan = plan.map_err(VerifyError::Admin);
-    let check = |Plan { topology, changes, .. }: Plan<'_>| {
-        admin::check_runnable(topology, &changes).map_err(|error| startup::explain(topology, error))?;
+    let check = |Plan {
+                     topology, changes, ..
+                 }: Plan<'_>| {
+        admin::check_runnable(topology, &changes)
+            .map_err(|error| startup::explain(topology, error))?;
         startup::list_and_check(topology)
     };
     match plan.and_then(check) {

@@ -347,7 +347,7 @@ table!(
             ("milliseconds", Precision::Milliseconds),
             ("microseconds", Precision::Microseconds),
         ],
-        r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](../operations/topology-changes.md#change-the-precision-of-versions) first. Default: {default}."#,
+        r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](ordering.md#change-the-order) first. Default: {default}."#,
     )
     .with_default("milliseconds");
 

@@ -53,7 +53,10 @@ fn two_pipelines_on_one_source_have_different_keys() {
     let handler = Stub::start(|request| ready(accept(&request)));
     let topology = Quickstart::new(handler.url()).partitions(1);
     let orders = topology.separate_from("receipts").create();
-    let receipts = topology.separate_from("orders").sibling("receipts").create();
+    let receipts = topology
+        .separate_from("orders")
+        .sibling("receipts")
+        .create();
     orders.send(1);
     let _workers = [orders.run(0), receipts.run(0)];
     eventually("both have a result", || {

@@ -117,7 +117,7 @@ mod full {
 
     #[test]
     fn a_start_at_the_old_group_waits_until_that_has_nothing_left() {
-        let mut test = deployment(|draft| draft);
+        let mut test = deployment(TopologyBuilder::dynamic);
         fill_tier(&test, &test.text, test.tier(0));
         let old = test.text.clone();
         let start = format!("{{ group = '{}' }}", test.pipeline.group);

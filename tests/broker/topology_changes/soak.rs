@@ -11,7 +11,10 @@ use crate::group::{expel_members, set_session_timeout};
 
 /// Creates the topics of the topology with this entry in `topics.names`, and returns its text.
 fn with_name(test: &TestPipeline, role: &str, topic: &str) -> String {
-    applied(with_topics(&test.text, &format!("names.'{role}' = '{topic}'")))
+    applied(with_topics(
+        &test.text,
+        &format!("names.'{role}' = '{topic}'"),
+    ))
 }
 
 /// Commits the pipeline's offsets for `group` without their metadata, as Kafka's tools do.
@@ -231,7 +234,12 @@ fn a_new_group_gets_the_state_of_the_old_one_only_with_its_offsets() {
     copy_offsets_to(&test, &format!("renamed-{}", test.pipeline.group));
     test.produce([("k", r#"{"rev":999}"#)]);
     test.produce([("k", r#"{"rev":1001}"#)]);
-    run_until(&test, &applied(renamed), 2);
+    let abandoned = format!(
+        "abandoned = ['{}', '{}']",
+        test.pipeline.cases.name,
+        test.dlq()
+    );
+    run_until(&test, &applied(with_topics(&renamed, &abandoned)), 2);
 }
 
 #[test]

@@ -35,7 +35,9 @@ pub use growth::{GrowthRisk, KeyPartitions};
 use lead::Lead;
 pub use lead::{InputProgress, LEAD_RECORDS};
 use list_mark::IdleTopics;
-pub use list_mark::{Beginning, LIST_BYTES, LIST_PARTITION, StartProgress, complete_list_mark, earlier_list};
+pub use list_mark::{
+    Beginning, LIST_BYTES, LIST_PARTITION, StartProgress, complete_list_mark, earlier_list,
+};
 pub use mark::CopyMark;
 pub use placement::place;
 use plan::Cursor;

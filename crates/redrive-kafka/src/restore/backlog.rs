@@ -56,12 +56,13 @@ impl Backlog {
     pub(super) fn unread_topic(&self, kafka: &Kafka, pipeline: &Pipeline) -> Option<&TopicName> {
         let is_unread = |ranges: &&[OffsetRange]| {
             let mut has_record = false;
-            let read = RangeReader::open(kafka, pipeline, Isolation::Committed).and_then(|reader| {
-                reader.read(ranges, |_, _| {
-                    has_record = true;
-                    ControlFlow::Break(())
-                })
-            });
+            let read =
+                RangeReader::open(kafka, pipeline, Isolation::Committed).and_then(|reader| {
+                    reader.read(ranges, |_, _| {
+                        has_record = true;
+                        ControlFlow::Break(())
+                    })
+                });
             has_record || read.is_err()
         };
         let mut by_topic = self.0.chunk_by(|one, next| one.topic == next.topic);

@@ -194,10 +194,11 @@ impl Findings {
         let source = state.positions.get(&policy.name_of(Lane::Source));
         let is_abandoned = |topic: &TopicName| comparison.pipeline.topics.abandoned.contains(topic);
         match source.filter(|position| position.topic != policy.source) {
-            Some(old) if is_abandoned(&old.topic) && comparison.unread(partition, old)? > 0 => self.warn(format!(
-                "`source` has changed, and the unread records of `{}` are abandoned",
-                old.topic
-            )),
+            Some(old) if is_abandoned(&old.topic) && comparison.unread(partition, old)? > 0 => self
+                .warn(format!(
+                    "`source` has changed, and the unread records of `{}` are abandoned",
+                    old.topic
+                )),
             Some(old) => self.safe(format!("`source` has changed from `{}`", old.topic)),
             None if hashes.is_some_and(|hashes| hashes.lanes != now.lanes) => {
                 self.safe("the retry tiers or their topics have changed");

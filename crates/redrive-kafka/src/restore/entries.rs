@@ -135,7 +135,7 @@ impl Entries {
         }
         let misfits = self.keys.misfits();
         (misfits > 0).then(|| format!(
-            "{} held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing; see docs/operations/topology-changes.md#change-the-order", agreeing(misfits, "record was", "records were")
+            "{} held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing; see docs/reference/ordering.md#change-the-order", agreeing(misfits, "record was", "records were")
         ))
     }
 

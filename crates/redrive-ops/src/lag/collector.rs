@@ -192,7 +192,9 @@ impl Refresh<'_> {
         // Read heartbeats before offsets. A later head could be past records that the offsets still
         // count.
         let live = self.board.live(gauge.pipeline().stored_name(), began.mono);
-        let departed = self.board.departed(gauge.pipeline().stored_name(), began.mono);
+        let departed = self
+            .board
+            .departed(gauge.pipeline().stored_name(), began.mono);
         let mut now = began;
         let read = gauge.read(|| {
             now = (self.clocks)();

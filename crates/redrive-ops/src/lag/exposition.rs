@@ -312,7 +312,9 @@ impl fmt::Display for Exposition<'_> {
         for pipeline in &self.lag.pipelines {
             let scope = Scope {
                 labels: labels(&[("app", &self.lag.app), ("pipeline", &pipeline.pipeline)]),
-                own_tasks: self.own.map(|board| board.own_tasks(pipeline.stored_name())),
+                own_tasks: self
+                    .own
+                    .map(|board| board.own_tasks(pipeline.stored_name())),
                 compat: self.compat,
             };
             series.add_partitions(&scope, pipeline);

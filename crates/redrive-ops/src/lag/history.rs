@@ -68,7 +68,9 @@ impl Histories {
                 intervals: Default::default(),
                 publish_at: now.plus(PUBLISH_INTERVAL),
             };
-            let recorder = all.entry(report.stored_name().to_owned()).or_insert_with(new);
+            let recorder = all
+                .entry(report.stored_name().to_owned())
+                .or_insert_with(new);
             let sample = recorder.sampler.sample(report);
             let History { hour, day } = &mut recorder.history;
             let [of_hour, of_day] = &mut recorder.intervals;

@@ -54,8 +54,14 @@ fn two_pipelines_cannot_have_one_stored_name() {
 fn an_earlier_name_is_that_of_another_pipeline() {
     for (key, expected) in [
         ("renamed-from = 'p'", "is the pipeline's own name"),
-        ("renamed-from = 'shop.q'", "cannot be the name of a pipeline"),
-        ("separate-from = ['q', '']", "cannot be the name of a pipeline"),
+        (
+            "renamed-from = 'shop.q'",
+            "cannot be the name of a pipeline",
+        ),
+        (
+            "separate-from = ['q', '']",
+            "cannot be the name of a pipeline",
+        ),
         ("topics.abandoned = 'a b'", "Kafka refuses the topic name"),
     ] {
         let errors = compile(&format!("p = {{ source = 'a', {key} }}")).unwrap_err();

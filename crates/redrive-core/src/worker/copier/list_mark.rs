@@ -153,7 +153,10 @@ pub(super) fn shortened(mark: &str, limit: usize) -> String {
 }
 
 /// Returns whether the stored list has a topic, or `None` if it is `list` itself or too long to tell.
-pub fn earlier_list<'a>(mark: &'a str, list: &TopicList) -> Option<impl Fn(&str) -> bool + use<'a>> {
+pub fn earlier_list<'a>(
+    mark: &'a str,
+    list: &TopicList,
+) -> Option<impl Fn(&str) -> bool + use<'a>> {
     if StartProgress::of(Some(mark), list) != StartProgress::OtherList {
         return None;
     }

@@ -36,7 +36,8 @@ pub(super) fn check(
         ));
     }
     let noted = state.positions.get(&pipeline.policy.name_of(Lane::Source));
-    let Some(old) = noted.filter(|noted| !pipeline.may_mirror(&pipeline.source, &noted.topic)) else {
+    let Some(old) = noted.filter(|noted| !pipeline.may_mirror(&pipeline.source, &noted.topic))
+    else {
         return Ok(());
     };
     let topic = &old.topic;

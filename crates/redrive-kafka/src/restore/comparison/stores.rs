@@ -94,7 +94,9 @@ fn with_hashes(pipeline: &Pipeline, hashes: Hashes, topics: &BTreeSet<String>) -
         let prefixed = topics
             .iter()
             .filter(|topic| topic.as_str().ends_with(default.as_str()));
-        let known = [now, &default].into_iter().chain(&pipeline.topics.abandoned);
+        let known = [now, &default]
+            .into_iter()
+            .chain(&pipeline.topics.abandoned);
         Vec::from_iter(known.chain(prefixed).cloned())
     };
     let now = stores(pipeline);
@@ -129,7 +131,10 @@ fn without_hashes(
     let pipeline = comparison.pipeline;
     let mut names = stores(pipeline).map(TopicName::clone);
     let [state_topic, others @ ..] = &mut names;
-    for (name, old) in others.iter_mut().zip(state.settings.stores().into_iter().flatten()) {
+    for (name, old) in others
+        .iter_mut()
+        .zip(state.settings.stores().into_iter().flatten())
+    {
         if !pipeline.may_mirror(name, &old) {
             *name = old;
         }
@@ -160,7 +165,9 @@ fn is_written(
             Ok(!offsets::log(client, topic, partition, timeout)?.is_empty())
         }
         // A deployment with names of its own needs no ACL for the default ones.
-        Ok(_) | Err(KafkaError::MetadataFetch(RDKafkaErrorCode::TopicAuthorizationFailed)) => Ok(false),
+        Ok(_) | Err(KafkaError::MetadataFetch(RDKafkaErrorCode::TopicAuthorizationFailed)) => {
+            Ok(false)
+        }
         Err(error) => Err(error),
     }
 }
@@ -268,17 +275,24 @@ mod tests {
 
     #[test]
     fn each_earlier_topic_must_be_abandoned_and_cases_only_with_their_dead_letters() {
-        let refusal = |names, abandoned: &[&str]| {
-            match check_confirmed(&named(names, abandoned), &DEFAULT.map(TopicName::new)) {
-                Err(NotRead::Unusable(text)) => text,
-                checked => format!("{checked:?}"),
-            }
+        let refusal = |names, abandoned: &[&str]| match check_confirmed(
+            &named(names, abandoned),
+            &DEFAULT.map(TopicName::new),
+        ) {
+            Err(NotRead::Unusable(text)) => text,
+            checked => format!("{checked:?}"),
         };
         assert_eq!(refusal(DEFAULT, &[]), "Ok(())");
         assert_eq!(refusal(["a", "b", "c"], &DEFAULT), "Ok(())");
         let partly = refusal(["a", "t.p.cases", "c"], &["t.p.dlq"]);
-        assert!(partly.contains(r#"`topics.names.state = "t.p.state"`"#), "{partly}");
-        assert!(partly.contains(r#"= ["t.p.state", "t.p.dlq"]`"#), "{partly}");
+        assert!(
+            partly.contains(r#"`topics.names.state = "t.p.state"`"#),
+            "{partly}"
+        );
+        assert!(
+            partly.contains(r#"= ["t.p.state", "t.p.dlq"]`"#),
+            "{partly}"
+        );
         let reopened = refusal(["t.p.state", "b", "t.p.dlq"], &DEFAULT);
         assert!(reopened.contains("would be open again"), "{reopened}");
     }

@@ -99,11 +99,15 @@ pub(super) fn among(topology: &Topology, names: &BTreeSet<String>) -> Vec<Leftov
         pipelines().any(|pipeline| {
             let lanes = pipeline.policy.topic_lanes();
             let lanes = lanes.map(|lane| pipeline.topic_of(lane));
-            lanes.chain(stores(pipeline)).any(|own| own.as_str() == topic)
+            lanes
+                .chain(stores(pipeline))
+                .any(|own| own.as_str() == topic)
         })
     };
     for topic in names {
-        let defaults = prefixes.iter().filter_map(|prefix| topic.strip_prefix(*prefix));
+        let defaults = prefixes
+            .iter()
+            .filter_map(|prefix| topic.strip_prefix(*prefix));
         for default in defaults {
             let parts = Vec::from_iter(default.splitn(3, '.'));
             if let [_, name, _] = *parts.as_slice()

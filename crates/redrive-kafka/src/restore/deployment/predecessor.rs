@@ -137,11 +137,15 @@ impl<'a> Predecessor<'a> {
         let tasks = OtherGroup::open(kafka, pipeline, &self.old.group)?;
         let control = self.old.topic("control");
         let offsets = tasks.offsets(|topic| Some(topic) != control.as_ref())?;
-        if offsets.values().any(|stored| has_open_records(&stored.metadata)) {
+        if offsets
+            .values()
+            .any(|stored| has_open_records(&stored.metadata))
+        {
             return Ok(Some("has finished, held or deferred records".to_owned()));
         }
         let lanes = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic));
-        let backlog = tasks.backlog(|topic| lanes.contains(topic) && !pipeline.has_source(topic))?;
+        let backlog =
+            tasks.backlog(|topic| lanes.contains(topic) && !pipeline.has_source(topic))?;
         let unread = backlog.unread_topic(kafka, pipeline);
         Ok(unread.map(|topic| format!("has unread records in `{topic}`")))
     }
@@ -206,7 +210,11 @@ mod tests {
     fn a_refusal_has_the_line_that_continues_the_old_pipeline_and_the_line_that_does_not() {
         for (name, reader, line) in [
             ("new", "t.old", r#"`renamed-from = "old"`"#),
-            ("new", "t.old.sources", r#"`start = { group = "t.old.sources" }`"#),
+            (
+                "new",
+                "t.old.sources",
+                r#"`start = { group = "t.old.sources" }`"#,
+            ),
             ("old", "t.old", "remove `renamed-from`"),
         ] {
             let text = refusal(&fixture::pipeline(name), reader);

@@ -41,9 +41,9 @@ pub(super) fn check(kafka: &Kafka, pipeline: &Pipeline) -> Result<(), NotRead> {
         ));
     }
     match removed.first() {
-        Some(topic) if pipeline.start == Start::Latest && !copier.has_offset(is_added)? => {
-            refuse(&format!("another source replaces `{topic}`, and {LATEST_REFUSAL}"))
-        }
+        Some(topic) if pipeline.start == Start::Latest && !copier.has_offset(is_added)? => refuse(
+            &format!("another source replaces `{topic}`, and {LATEST_REFUSAL}"),
+        ),
         Some(_) | None => Ok(()),
     }
 }

@@ -34,7 +34,8 @@ impl Checker {
         called: &Envelope,
     ) -> Result<(), Breach> {
         let policy = &self.policy;
-        let is_checked = policy.default_id.is_content() || policy.sources.is_some() || self.has_renames;
+        let is_checked =
+            policy.default_id.is_content() || policy.sources.is_some() || self.has_renames;
         if !is_checked {
             return Ok(());
         }
