@@ -7,6 +7,7 @@
 pub mod actions;
 pub mod burst;
 pub mod change;
+pub mod growth;
 pub mod handlers;
 pub mod interruption;
 pub mod rename;

@@ -9,6 +9,7 @@ use redrive_core::config::policy::{OrderKey, OrderMode, OrderPolicy, Policy};
 use redrive_core::state::repartition::Partitioner;
 
 use super::actions::Action;
+use super::growth::Growth;
 use super::reset::Reset;
 use crate::plan::{Fault, Plan};
 use crate::random::Random;
@@ -32,20 +33,6 @@ pub enum Change {
     Reset,
 }
 
-/// The source grows to the plan's partition count under load.
-#[derive(Clone, Debug)]
-pub struct Growth {
-    pub at: Duration,
-    pub from: i32,
-    /// When each producer learns the new count.
-    pub switches: Vec<Duration>,
-    /// Whether several producers write one key, which then returns to its old partition.
-    pub shares_keys: bool,
-    /// When `topics grow` starts, and its `--settle`.
-    pub command_at: Duration,
-    pub settle: Duration,
-}
-
 impl Plan {
     /// The same plan with a change, for some swarm seeds. It keeps the faults of workers, of the group
     /// and of the handler. Uses its own random stream.
@@ -64,14 +51,9 @@ impl Plan {
             plan.turn_on_order(at, random)
         } else {
             plan.partitions = random.between(3, 5) as i32;
-            let draw = if self.seed.is_multiple_of(2) {
-                Growth::draw_hasty
-            } else {
-                Growth::draw
-            };
-            Change::Growth(draw(at, plan.partitions, random))
+            Change::Growth(Growth::draw(&plan, at, random))
         };
-        plan.changed(change, random)
+        Some(plan.changed(change, random)?.adapted_to_growth())
     }
 
     /// The same plan with torn commits, for some swarm seeds. Uses its own random stream.
@@ -161,41 +143,6 @@ impl Plan {
             let restart = random.millis(0, 3_000);
             let stop_at = at + random.millis(1, 5_000);
             self.faults.push((stop_at, Fault::Drain { slot, restart }));
-        }
-    }
-}
-
-impl Growth {
-    fn draw(at: Duration, to: i32, random: &mut Random) -> Self {
-        let producers = random.between(1, 3);
-        let most = *random.pick(&[0, 2_000, 30_000]);
-        Self::with(at, to, (producers, most, 40_000), random)
-    }
-
-    /// The command may be done before the last producer has switched.
-    fn draw_hasty(at: Duration, to: i32, random: &mut Random) -> Self {
-        let producers = random.between(1, 3);
-        let most = *random.pick(&[0, 2_000, 30_000, 30_000]);
-        let patience = *random.pick(&[1_000, 40_000]);
-        Self::with(at, to, (producers, most, patience), random)
-    }
-
-    /// The producers switch within `most` milliseconds, and the command starts within `patience`.
-    fn with(
-        at: Duration,
-        to: i32,
-        (producers, most, patience): (u64, u64, u64),
-        random: &mut Random,
-    ) -> Self {
-        Self {
-            at,
-            from: random.between(2, to as u64 - 1) as i32,
-            switches: (0..producers)
-                .map(|_| at + random.millis(0, most))
-                .collect(),
-            shares_keys: random.chance(20),
-            command_at: at + random.millis(0, patience),
-            settle: random.millis(0, patience / 4),
         }
     }
 }

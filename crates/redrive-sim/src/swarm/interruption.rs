@@ -56,6 +56,15 @@ impl Interruption {
         })
     }
 
+    /// A failover at this time.
+    pub fn failover(plan: Plan, at: Duration) -> Self {
+        Self {
+            event: Event::Failover(at),
+            plan,
+            downtime: Duration::from_secs(30),
+        }
+    }
+
     /// The plan of the second phase: the same faults and actions again, with new records.
     pub fn next_plan(&self, stopped_at: Duration) -> Plan {
         let mut plan = self.plan.clone();

@@ -74,6 +74,9 @@ impl World {
             self.now,
             &mut self.random,
         );
+        if let Some(failure) = self.far_retry(delivery) {
+            return (failure, takes);
+        }
         if let Outcome::Failed(failure) = &mut outcome
             && let Some(longest) = self.longest_retry_after()
         {

@@ -269,7 +269,8 @@ impl World {
             _ => consent,
         };
         copy.headers.extend(written.header(root).map(header));
-        let lane = TopicPartition::lane(Lane::Replay, root.place.partition);
+        let task = self.task_of_replay(&copy).unwrap_or(root.place.partition);
+        let lane = TopicPartition::lane(Lane::Replay, task);
         self.cluster.append_plain(lane, copy);
     }
 }

@@ -16,15 +16,18 @@ use redrive_core::config::policy::OrderKey;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::StateEntry;
+use redrive_core::state::failover::Proof;
 use redrive_core::state::repartition::{
-    KEYS_MOVED, KEYS_MOVED_KEY, Layout, StateSnapshot, bases_above_all_tasks, return_copies,
+    Homes, KEYS_MOVED, KEYS_MOVED_KEY, Layout, StateSnapshot, bases_above_all_tasks, return_copies,
 };
 use redrive_sim::swarm::interruption::{Event, Interruption};
 
 use self::mirror::Mirror;
 use crate::cluster::log::Isolation;
+use crate::cluster::transactions::TxnNumber;
 use crate::cluster::{Topic, TopicPartition};
 use crate::coverage::Situation;
+use crate::lineage::RecordOrigin;
 use crate::model::{Finding, found};
 use crate::plan::Plan;
 use crate::planted_bugs::Bug;
@@ -37,6 +40,9 @@ struct State(Vec<(i32, Bytes, Bytes)>);
 
 /// The group's offsets with their metadata.
 type Offsets = Vec<(TopicPartition, i64, String)>;
+
+/// The position on the mirror and the proof of each mirrored source record, by its old position.
+pub(crate) type MirroredRoots = BTreeMap<RecordOrigin, (RecordOrigin, Proof)>;
 
 pub(crate) fn run(
     interruption: &Interruption,
@@ -88,8 +94,28 @@ pub(crate) fn run(
     })
 }
 
-/// Commits the state and the offsets that the second phase begins with.
+/// Fails over in a run that only the handler's rows judge.
+pub(crate) fn continue_on_mirror(old: &World, new: &mut World) -> MirroredRoots {
+    let mirror = Mirror::of(old);
+    let (state, offsets, _) = failover::plan(&mirror, new);
+    commit(new, state, offsets);
+    let mut mirrored = MirroredRoots::new();
+    for (root, source) in &mirror.source {
+        new.checker.root_written(*root, &new.plan, new.now);
+        mirrored.insert(source.origin, (*root, mirror.proof(source.origin)));
+    }
+    mirrored
+}
+
 fn start(old: &World, new: &mut World, state: State, offsets: Offsets) -> Result<(), End> {
+    let serial = commit(new, state, offsets);
+    new.checker.note_earlier_cases(&old.checker);
+    new.checker.inherit_handler_data(&old.checker, &new.plan);
+    as_end(new.checker.inherit(&new.cluster, serial, &new.plan))
+}
+
+/// Commits the state and the offsets that the second phase begins with.
+fn commit(new: &mut World, state: State, offsets: Offsets) -> TxnNumber {
     let topic = Topic::State;
     let timestamp = new.wall(0);
     let writes = state.0.into_iter().map(|(partition, key, value)| {
@@ -104,13 +130,10 @@ fn start(old: &World, new: &mut World, state: State, offsets: Offsets) -> Result
         };
         (TopicPartition { topic, partition }, record)
     });
-    let serial = new.cluster.commit_as_operator(writes.collect(), offsets);
-    new.checker.note_earlier_cases(&old.checker);
-    new.checker.inherit_handler_data(&old.checker, &new.plan);
-    as_end(new.checker.inherit(&new.cluster, serial, &new.plan))
+    new.cluster.commit_as_operator(writes.collect(), offsets)
 }
 
-/// Writes what `topics grow` does.
+/// Writes what a round does in a drained pipeline.
 fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
     let mut state = State::default();
     for partition in 0..old.plan.partitions {
@@ -132,7 +155,8 @@ fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
         source: partitions,
     };
     let mut puts = Vec::new();
-    for of_key in snapshot.plan_moves(&policy.order, layout, None, BTreeMap::new()) {
+    let homes = Homes::new(layout);
+    for of_key in snapshot.plan_moves(&policy.order, &homes, None, &|_| None) {
         assert!(!of_key.is_unexplained && !of_key.is_in_conflict);
         if new.bug != Some(Bug::KeysNotMoved) {
             puts.extend(of_key.puts);

@@ -19,7 +19,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 73] = [
+const SITUATIONS: [&str; 81] = [
     "polls counted",
     "count restarted",
     "job without a location",
@@ -88,7 +88,15 @@ const SITUATIONS: [&str; 73] = [
     "stopped by a late producer",
     "grown under load",
     "grown in rounds",
-    "growth refused",
+    "stop moved",
+    "key awaited",
+    "round interrupted",
+    "custom partitioner",
+    "partitioner confirmed",
+    "replayed in another task",
+    "far retry",
+    "grown beside a waiting key",
+    "failover during a growth",
     "earlier retries scanned",
     "torn records completed",
     "torn offsets completed",

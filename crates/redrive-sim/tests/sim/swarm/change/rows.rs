@@ -6,11 +6,13 @@ use bytes::Bytes;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::envelope::Envelope;
+use redrive_core::state::failover::Proof;
 use redrive_core::time::Timestamp;
 
 use crate::cluster::{Topic, TopicPartition};
 use crate::lineage::{RecordOrigin, origin_of};
 use crate::model::{Finding, found};
+use crate::swarm::interruption::MirroredRoots;
 use crate::world::World;
 
 #[derive(Default)]
@@ -24,6 +26,11 @@ pub(crate) struct Rows {
     /// The calls that may have taken effect, in their order.
     writes: BTreeMap<Bytes, Vec<Write>>,
     pub(crate) calls: u64,
+    written: i64,
+    /// The records that were finished before a failover, and are not read again.
+    inherited: BTreeSet<RecordOrigin>,
+    /// Those of them whose success the mirror shows.
+    inherited_successes: BTreeSet<RecordOrigin>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,12 +44,70 @@ struct Write {
 
 impl Rows {
     pub(super) fn on_written(&mut self, root: RecordOrigin, is_ordered: bool) {
-        self.serials.insert(root, self.serials.len() as i64);
+        self.serials.insert(root, self.written);
+        self.written += 1;
         self.ordered.extend(is_ordered.then_some(root));
     }
 
     pub(super) fn on_shared_key(&mut self, root: RecordOrigin, at: Timestamp) {
         self.shared.insert(root, at);
+    }
+
+    /// What still counts after a failover. `finished` has the mirrored records that are not read again.
+    pub(super) fn on_mirror(
+        &self,
+        old: &World,
+        mirrored: &MirroredRoots,
+        finished: BTreeSet<RecordOrigin>,
+    ) -> Result<Self, Finding> {
+        let succeeded = succeeded(old)?;
+        let mut rows = Self {
+            written: self.written,
+            inherited: finished,
+            ..Self::default()
+        };
+        let mut kept = BTreeMap::new();
+        for (origin, (root, proof)) in mirrored {
+            rows.serials.insert(*root, self.serials[origin]);
+            rows.ordered.insert(*root);
+            rows.shared.extend(self.shared.get(origin).map(|at| (*root, *at)));
+            if *proof == Proof::Finished && rows.inherited.contains(root) && succeeded.contains(origin) {
+                kept.insert(*origin, *root);
+            }
+        }
+        for (key, writes) in &self.writes {
+            let moved = |write: &Write| Some(Write { root: *kept.get(&write.root)?, ..*write });
+            rows.writes.insert(key.clone(), writes.iter().filter_map(moved).collect());
+        }
+        rows.inherited_successes = kept.into_values().collect();
+        Ok(rows)
+    }
+
+    /// The source records that must get their fates in this phase.
+    pub(super) fn to_be_read(&self) -> impl Iterator<Item = RecordOrigin> {
+        self.serials.keys().copied().filter(|root| !self.inherited.contains(root))
+    }
+
+    /// Without a guard, no record takes effect after the committed call of a newer one of its key.
+    pub(super) fn check_order(&self, world: &World) -> Result<(), Finding> {
+        if world.plan.policy.order.is_guarded() {
+            return Ok(());
+        }
+        let mut succeeded = succeeded(world)?;
+        succeeded.extend(&self.inherited_successes);
+        for (key, writes) in &self.writes {
+            for (index, write) in writes.iter().enumerate() {
+                let later = &writes[index + 1..];
+                let is_older = |other: &&Write| other.age < write.age && !self.are_concurrent(other, write);
+                if succeeded.contains(&write.root)
+                    && let Some(older) = later.iter().find(is_older)
+                    && later.iter().all(|other| other.root != write.root)
+                {
+                    return found("changed", format!("{key:?} gets {older:?} after {write:?}"));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Two producers that write to different partitions in the same millisecond give no order.
@@ -83,6 +148,7 @@ impl Rows {
         } else {
             succeeded(world)?
         };
+        succeeded.extend(&self.inherited_successes);
         // A stopped key ends the run, possibly before the records of an undone commit have been repeated.
         if world.changes.needs_operator && world.tears_commits() {
             succeeded.retain(|root| {
