@@ -151,12 +151,12 @@ impl Planner {
             Ok(partitioner) => Layout::new(partitioner, count),
             Err(refusal) => return Ok(Survey::Refused(refusal)),
         };
-        let stored = stored_reads(snapshot, layout, source);
+        let stored = stored_reads(snapshot, policy, layout, source);
         let open = stored.as_ref().and_then(open_from);
         // The records that a custom partitioner writes from then on are in their final tasks.
         let is_closed_set = open.is_some() && layout.partitioner == Partitioner::Custom;
 
-        let mut scan = Scan::new(logs, snapshot, &policy.order, layout);
+        let mut scan = Scan::new(logs, snapshot, policy, layout);
         if policy.order.key != OrderKey::Partition {
             scan.add_stranded(&self.ranges(layout, source, open.as_ref()), before)?;
             if !is_closed_set {
@@ -322,6 +322,7 @@ impl Planner {
 /// What each task may read now. `None` unless the last round holds for this layout and these offsets.
 fn stored_reads(
     snapshot: &StateSnapshot,
+    policy: &Policy,
     layout: Layout,
     source: &[SourcePartition],
 ) -> Option<BTreeMap<Partition, Reads>> {
@@ -330,7 +331,7 @@ fn stored_reads(
         let holds = (placed.partitioner, placed.partitions)
             == (layout.partitioner, layout.partitions)
             && placed.has_cases
-            && (!partition.is_unplaced || snapshot.unstarted.contains(&task));
+            && !partition.has_other_offsets(task, snapshot, &policy.source);
         holds.then_some((task, placed.reads))
     };
     layout.all().zip(source).map(reads).collect()

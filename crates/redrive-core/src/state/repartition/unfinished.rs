@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::key_work::{KeyWork, Precedence, Unfinished};
 use super::{KeyId, Layout, Partitioner, StateSnapshot};
-use crate::config::policy::OrderPolicy;
-use crate::record::position::{Offset, Partition};
+use crate::config::policy::{OrderPolicy, Policy};
+use crate::record::position::{Offset, Partition, TopicName};
 use crate::state::deferred::Section;
 use crate::time::Timestamp;
 
@@ -97,16 +97,33 @@ pub(super) struct Scan<'a, L> {
     oldest: Option<Timestamp>,
 }
 
+impl SourcePartition {
+    /// Whether the offsets that the last round has stored for its task are void, after a reset or a
+    /// failover. A task that was closed at a failover has not committed that yet.
+    pub(super) fn has_other_offsets(&self, task: Partition, snapshot: &StateSnapshot, source: &TopicName) -> bool {
+        let position = snapshot.positions.get(&(source.clone(), task));
+        let id = position.and_then(|position| position.id);
+        let placed = snapshot.placement_of(task);
+        self.is_unplaced && !snapshot.unstarted.contains(&task)
+            || placed.is_some_and(|placed| placed.is_of_other_source(id))
+    }
+}
+
 impl<'a, L: Logs> Scan<'a, L> {
     pub(super) fn new(
         logs: &'a L,
         snapshot: &'a StateSnapshot,
-        order: &'a OrderPolicy,
+        policy: &'a Policy,
         layout: Layout,
     ) -> Self {
+        let order = &policy.order;
+        let has_same_offsets = |task: Partition| {
+            let partition = usize::try_from(task.0).ok().and_then(|on| logs.source().get(on));
+            partition.is_some_and(|partition| !partition.has_other_offsets(task, snapshot, &policy.source))
+        };
         let mut keys: BTreeMap<KeyId, KeyWork> = BTreeMap::new();
         for (task, key, turn) in snapshot.turns() {
-            if turn.overtaken_before > Offset(0) {
+            if turn.overtaken_before > Offset(0) && has_same_offsets(task) {
                 let work = keys.entry(key).or_default();
                 work.overtaken.insert(task, turn.overtaken_before);
             }

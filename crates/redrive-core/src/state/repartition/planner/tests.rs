@@ -4,7 +4,9 @@ use std::ops::ControlFlow;
 use super::*;
 use crate::config::policy::{Contiguous, First, OrderMode, Source, fixture};
 use crate::record::HeaderName;
+use crate::record::position::{InitialPartitionCount, TopicId};
 use crate::state::repartition::{Progress, SourceRecord};
+use crate::state::{LanePosition, PositionAccuracy, position_key};
 use crate::time::Timestamp;
 
 const OLD: NonZeroU32 = NonZeroU32::new(3).unwrap();
@@ -124,6 +126,19 @@ impl Scene {
         let records = &mut self.topics.records[usize::try_from(on.0).unwrap()];
         records.push((key.to_vec(), Timestamp::from_millis(self.sent), progress));
         offset(records.len() - 1)
+    }
+
+    fn note_source_id(&mut self, task: Partition, id: TopicId) {
+        let position = LanePosition {
+            offset: Offset(0),
+            standing: PositionAccuracy::Exact,
+            at: Timestamp::from_millis(self.sent),
+            founding: InitialPartitionCount(NEW.get()),
+            topic: self.policy.source.clone(),
+            id: Some(id),
+        };
+        let value = position.to_bytes();
+        self.snapshot.take(task, &position_key("source"), Some(&value), Vec::new);
     }
 
     fn finish_records(&mut self) {
@@ -261,6 +276,22 @@ fn a_record_that_is_older_than_a_finished_one_stays_overtaken() {
             (Access::Kept, overtaken.next())
         );
     }
+}
+
+#[test]
+fn the_offsets_of_a_round_do_not_count_on_a_mirror() {
+    let (key, old, new) = moving_key();
+    let mut scene = Scene::with(Partitioner::Java);
+    scene.note_source_id(new, TopicId([1; 16]));
+    scene.send(new, &key, Progress::Unread);
+    scene.send(old, &key, Progress::Finished);
+    scene.step();
+    assert!(!scene.step_after(SETTLE).has_limits());
+    scene.topics.records[usize::try_from(old.0).unwrap()].pop();
+    scene.note_source_id(new, TopicId([2; 16]));
+    let plan = scene.step();
+    assert_eq!(plan.step, Step::Round);
+    assert_eq!(plan.turn(new, KeyId::of(&key)), None);
 }
 
 #[test]
