@@ -200,12 +200,12 @@ impl World {
             .cluster
             .read(place, 0, usize::MAX, Isolation::Committed)
         {
-            if let Some(step) = record
-                .key
-                .and_then(|key| Step::read(&key, record.value.as_ref()))
-                && (step.case.version == 1 || self.bug != Some(Bug::ChangesForgotten))
-            {
-                cases.set(&step.id, &step.case);
+            let key = record.key.unwrap_or_default();
+            let value = record.value.as_ref();
+            let is_forgotten = self.bug == Some(Bug::ChangesForgotten)
+                && Step::read(&key, value).is_some_and(|step| step.case.version > 1);
+            if !is_forgotten {
+                cases.take_entry(partition, &key, value);
             }
         }
         let wait = self.latency();

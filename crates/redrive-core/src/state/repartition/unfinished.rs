@@ -100,7 +100,12 @@ pub(super) struct Scan<'a, L> {
 impl SourcePartition {
     /// Whether the offsets that the last round has stored for its task are void, after a reset or a
     /// failover. A task that was closed at a failover has not committed that yet.
-    pub(super) fn has_other_offsets(&self, task: Partition, snapshot: &StateSnapshot, source: &TopicName) -> bool {
+    pub(super) fn has_other_offsets(
+        &self,
+        task: Partition,
+        snapshot: &StateSnapshot,
+        source: &TopicName,
+    ) -> bool {
         let position = snapshot.positions.get(&(source.clone(), task));
         let id = position.and_then(|position| position.id);
         let placed = snapshot.placement_of(task);
@@ -118,8 +123,12 @@ impl<'a, L: Logs> Scan<'a, L> {
     ) -> Self {
         let order = &policy.order;
         let has_same_offsets = |task: Partition| {
-            let partition = usize::try_from(task.0).ok().and_then(|on| logs.source().get(on));
-            partition.is_some_and(|partition| !partition.has_other_offsets(task, snapshot, &policy.source))
+            let partition = usize::try_from(task.0)
+                .ok()
+                .and_then(|on| logs.source().get(on));
+            partition.is_some_and(|partition| {
+                !partition.has_other_offsets(task, snapshot, &policy.source)
+            })
         };
         let mut keys: BTreeMap<KeyId, KeyWork> = BTreeMap::new();
         for (task, key, turn) in snapshot.turns() {

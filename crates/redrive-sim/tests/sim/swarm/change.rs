@@ -130,8 +130,7 @@ impl World {
             && (is_late || self.state_snapshot().task_with_deferrals().is_some())
             && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
         self.changes.needs_operator = needs_operator;
-        self.changes.has_ended = !self.is_reset_pending()
-            && (needs_operator || has_ended);
+        self.changes.has_ended = !self.is_reset_pending() && (needs_operator || has_ended);
         // Each check reads all logs, and a long schedule can take days.
         let pause = self.now.saturating_sub(self.plan.faults_end) / 20;
         self.after(pause.max(Duration::from_secs(1)), Step::CheckChange);

@@ -138,7 +138,8 @@ impl Scene {
             id: Some(id),
         };
         let value = position.to_bytes();
-        self.snapshot.take(task, &position_key("source"), Some(&value), Vec::new);
+        self.snapshot
+            .take(task, &position_key("source"), Some(&value), Vec::new);
     }
 
     fn finish_records(&mut self) {

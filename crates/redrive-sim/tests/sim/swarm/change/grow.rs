@@ -64,7 +64,9 @@ pub(super) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<
         return run_world(&mut old, finish);
     };
     let first = run_world(&mut old, |old| {
-        advance(old, patience(old), |old| old.changes.growing.leader.rounds > 0)?;
+        advance(old, patience(old), |old| {
+            old.changes.growing.leader.rounds > 0
+        })?;
         let lost_at = old.now + lost_after;
         advance(old, Duration::MAX, |old| old.now >= lost_at)
     })?;
@@ -74,7 +76,8 @@ pub(super) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<
     new.changes.growing.is_on_mirror = true;
     let passed = run_world(&mut new, |new| {
         new.reached.extend(first.reached);
-        new.reached.insert(Situation::Swarm("failover during a growth"));
+        new.reached
+            .insert(Situation::Swarm("failover during a growth"));
         let mirrored = continue_on_mirror(&old, new);
         let finished = ClusterLogs::of(new).finished();
         let rows = old.changes.rows.on_mirror(&old, &mirrored, finished);
@@ -108,14 +111,20 @@ impl World {
             self.judge(checked);
         }
         self.attend_to_dead_letters();
-        let has_stops = || (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
+        let has_stops =
+            || (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
         self.changes.has_ended = has_grown
             && self.faults == Faults::Over
             && !self.awaits_healthy_keys()
             && self.has_nothing_left()
             && !has_stops();
         // Each step reads all logs, and a long schedule can take days.
-        let last_change = self.changes.growing.leader.active_at.max(self.plan.faults_end);
+        let last_change = self
+            .changes
+            .growing
+            .leader
+            .active_at
+            .max(self.plan.faults_end);
         let pause = self.now.saturating_sub(last_change) / 20;
         self.after(pause.max(Duration::from_secs(1)), Step::CheckChange);
     }
@@ -162,7 +171,10 @@ impl World {
     }
 
     fn may_run(&self, state: &StateSnapshot, task: Partition) -> bool {
-        let is_old = self.plan.growth().is_some_and(|growth| task.0 < growth.from);
+        let is_old = self
+            .plan
+            .growth()
+            .is_some_and(|growth| task.0 < growth.from);
         !state.stages.contains_key(&task) && (is_old || state.placed.contains(&task))
     }
 

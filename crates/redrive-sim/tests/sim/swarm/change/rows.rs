@@ -70,14 +70,24 @@ impl Rows {
         for (origin, (root, proof)) in mirrored {
             rows.serials.insert(*root, self.serials[origin]);
             rows.ordered.insert(*root);
-            rows.shared.extend(self.shared.get(origin).map(|at| (*root, *at)));
-            if *proof == Proof::Finished && rows.inherited.contains(root) && succeeded.contains(origin) {
+            rows.shared
+                .extend(self.shared.get(origin).map(|at| (*root, *at)));
+            if *proof == Proof::Finished
+                && rows.inherited.contains(root)
+                && succeeded.contains(origin)
+            {
                 kept.insert(*origin, *root);
             }
         }
         for (key, writes) in &self.writes {
-            let moved = |write: &Write| Some(Write { root: *kept.get(&write.root)?, ..*write });
-            rows.writes.insert(key.clone(), writes.iter().filter_map(moved).collect());
+            let moved = |write: &Write| {
+                Some(Write {
+                    root: *kept.get(&write.root)?,
+                    ..*write
+                })
+            };
+            rows.writes
+                .insert(key.clone(), writes.iter().filter_map(moved).collect());
         }
         rows.inherited_successes = kept.into_values().collect();
         Ok(rows)
@@ -85,7 +95,10 @@ impl Rows {
 
     /// The source records that must get their fates in this phase.
     pub(super) fn to_be_read(&self) -> impl Iterator<Item = RecordOrigin> {
-        self.serials.keys().copied().filter(|root| !self.inherited.contains(root))
+        self.serials
+            .keys()
+            .copied()
+            .filter(|root| !self.inherited.contains(root))
     }
 
     /// Without a guard, no record takes effect after the committed call of a newer one of its key.
@@ -98,7 +111,8 @@ impl Rows {
         for (key, writes) in &self.writes {
             for (index, write) in writes.iter().enumerate() {
                 let later = &writes[index + 1..];
-                let is_older = |other: &&Write| other.age < write.age && !self.are_concurrent(other, write);
+                let is_older =
+                    |other: &&Write| other.age < write.age && !self.are_concurrent(other, write);
                 if succeeded.contains(&write.root)
                     && let Some(older) = later.iter().find(is_older)
                     && later.iter().all(|other| other.root != write.root)

@@ -15,10 +15,14 @@ use crate::world::World;
 impl World {
     /// Only keys with a retry or a dead letter have unfinished source records.
     pub(super) fn check_healthy_keys_continue(&mut self) -> Result<(), Finding> {
-        let tiers = self.cluster.lanes().filter(|lane| matches!(lane, Lane::Tier(_)));
+        let tiers = self
+            .cluster
+            .lanes()
+            .filter(|lane| matches!(lane, Lane::Tier(_)));
         let mut failing = BTreeSet::new();
         for topic in tiers.map(Topic::from).chain([Topic::DeadLetter]) {
-            let copies = (0..self.plan.partitions).flat_map(|task| self.committed_records(topic, task));
+            let copies =
+                (0..self.plan.partitions).flat_map(|task| self.committed_records(topic, task));
             failing.extend(copies.map(|copy| copy.key));
         }
         for (task, records) in (0..).zip(ClusterLogs::of(self).records) {
@@ -28,10 +32,12 @@ impl World {
                 }
                 if !failing.contains(&record.key) {
                     let root = RecordOrigin::source(task, record.offset.0);
-                    let detail = format!("{:?} is healthy, and {root:?} is {progress:?}", record.key);
+                    let detail =
+                        format!("{:?} is healthy, and {root:?} is {progress:?}", record.key);
                     return found("isolation", detail);
                 }
-                self.reached.insert(Situation::Swarm("grown beside a waiting key"));
+                self.reached
+                    .insert(Situation::Swarm("grown beside a waiting key"));
             }
         }
         Ok(())
@@ -46,7 +52,10 @@ impl World {
         for (_, letter) in self.dead_letters() {
             let reason = lineage::text(&letter.record.headers, "redrive-reason");
             if reason == Some("overtaken") && !shares_keys && !is_on_mirror {
-                let detail = format!("{:?} is overtaken, but its key has one producer", letter.origin);
+                let detail = format!(
+                    "{:?} is overtaken, but its key has one producer",
+                    letter.origin
+                );
                 return found("fate", detail);
             }
             dead.extend(letter.origin);
@@ -57,7 +66,9 @@ impl World {
         let calls = self.checker.journal(&self.cluster).calls;
         let called = BTreeSet::from_iter(calls.iter().map(|call| call.root));
         let has_fate = |root: &RecordOrigin| {
-            called.contains(root) || dead.contains(root) || self.plan.excludes(Topic::Source, root.offset)
+            called.contains(root)
+                || dead.contains(root)
+                || self.plan.excludes(Topic::Source, root.offset)
         };
         match self.changes.rows.to_be_read().find(|root| !has_fate(root)) {
             Some(root) => found("fate", format!("{root:?} has none")),

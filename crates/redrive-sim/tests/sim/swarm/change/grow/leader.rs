@@ -6,7 +6,7 @@ use bytes::Bytes;
 use redrive_core::operator::case::{CaseBatch, CaseId, CaseMoves};
 use redrive_core::operator::control::{self, Command};
 use redrive_core::record::Record;
-use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
+use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::repartition::{
     Growth, Homes, Partitioner, Plan, Planner, PlannerOptions, Put, Refusal, STAGE_KEY, Stage,
     StateSnapshot, Step, Survey, reopening_entry,
@@ -17,8 +17,8 @@ use super::logs::ClusterLogs;
 use crate::cluster::log::Isolation;
 use crate::cluster::{Topic, TopicPartition};
 use crate::coverage::Situation;
-use crate::lineage::topic_name;
 use crate::model::found;
+use crate::replays::case_id;
 use crate::world::World;
 
 #[derive(Default)]
@@ -83,7 +83,8 @@ impl World {
     fn needs_leader(&self, state: &StateSnapshot) -> bool {
         (0..self.plan.partitions).any(|task| {
             let growth = self.mark(task).map(|mark| mark.growth);
-            !state.placed.contains(&Partition(task)) || growth.unwrap_or_default() != Growth::Settled
+            !state.placed.contains(&Partition(task))
+                || growth.unwrap_or_default() != Growth::Settled
         })
     }
 
@@ -103,17 +104,17 @@ impl World {
 
     fn survey(&mut self, state: &StateSnapshot) -> Survey {
         let from = self.plan.growth().expect("a growth").from;
-        let has_started = |task: &i32| {
-            state.placed.contains(&Partition(*task)) || self.mark(*task).is_some()
-        };
+        let has_started =
+            |task: &i32| state.placed.contains(&Partition(*task)) || self.mark(*task).is_some();
         let last = (from..self.plan.partitions).rfind(has_started);
         let started = last.map_or(from, |task| task + 1) as u32;
         let logs = ClusterLogs::of(self);
         let planner = self.changes.growing.leader.planner.as_mut();
         let now = Monotonic::from_start(self.now);
-        let Ok(survey) = planner
-            .expect("a leader")
-            .survey(&self.plan.policy, state, &logs, started, now);
+        let Ok(survey) =
+            planner
+                .expect("a leader")
+                .survey(&self.plan.policy, state, &logs, started, now);
         self.log_line(format_args!("the leader finds {survey:?}"));
         survey
     }
@@ -126,7 +127,9 @@ impl World {
         let running = Vec::from_iter(tasks.filter(|task| self.may_run(state, Partition(*task))));
         for &task in &running {
             // A second request would close the task again after the round.
-            if self.state_is_stable(task) && !self.unread_requests(task).contains(&Command::CloseTask) {
+            if self.state_is_stable(task)
+                && !self.unread_requests(task).contains(&Command::CloseTask)
+            {
                 self.ask(task, Command::CloseTask);
             }
         }
@@ -136,8 +139,12 @@ impl World {
     pub(super) fn unread_requests(&self, task: i32) -> Vec<Command> {
         let place = TopicPartition::lane(Lane::Control, task);
         let from = self.cluster.committed(place).map_or(0, |at| at.offset);
-        let records = self.cluster.read(place, from, usize::MAX, Isolation::Committed);
-        let commands = records.iter().filter_map(|record| control::read(record).1.ok());
+        let records = self
+            .cluster
+            .read(place, from, usize::MAX, Isolation::Committed);
+        let commands = records
+            .iter()
+            .filter_map(|record| control::read(record).1.ok());
         commands.collect()
     }
 
@@ -158,7 +165,10 @@ impl World {
         for of_key in state.plan_moves(&policy.order, &plan.homes, None, &|_| None) {
             if of_key.is_in_conflict {
                 let key = Bytes::copy_from_slice(of_key.key);
-                self.judge(found("growth", format!("the state of {key:?} cannot be merged")));
+                self.judge(found(
+                    "growth",
+                    format!("the state of {key:?} cannot be merged"),
+                ));
             }
             let moves_stop = !of_key.cases.is_empty() && !of_key.puts.is_empty();
             self.reached
@@ -182,12 +192,19 @@ impl World {
                 (plan.has_limits(), "grown in rounds"),
                 (!plan.has_limits(), "grown under load"),
                 (plan.waiting_keys > 0, "key awaited"),
-                (layout.partitioner == Partitioner::Custom, "custom partitioner"),
+                (
+                    layout.partitioner == Partitioner::Custom,
+                    "custom partitioner",
+                ),
             ];
             let reached = situations.into_iter().filter(|(holds, _)| *holds);
-            self.reached.extend(reached.map(|(_, name)| Situation::Swarm(name)));
+            self.reached
+                .extend(reached.map(|(_, name)| Situation::Swarm(name)));
         }
-        self.log_line(format_args!("the leader commits {} times", transactions.len()));
+        self.log_line(format_args!(
+            "the leader commits {} times",
+            transactions.len()
+        ));
         for writes in transactions {
             self.cluster.commit_as_operator(writes, Vec::new());
         }
@@ -196,21 +213,30 @@ impl World {
     /// `stops` has the cases that stop keys, each with the next task of its key.
     fn case_moves(&self, homes: &Homes, stops: Vec<(CaseId, Partition)>) -> Vec<Writes> {
         let mut moves = CaseMoves::new(homes.layout());
-        let topic = TopicName::new(&topic_name(Topic::DeadLetter));
         for (partition, letter) in self.dead_letters() {
-            moves.take_letter(&topic, Partition(partition), &letter.record);
+            let key = letter.record.key.as_deref();
+            moves.take_letter(
+                &self.plan.policy,
+                Partition(partition),
+                case_id(&letter),
+                key,
+            );
         }
         let entries = self.case_entries();
         for (on, key, entry) in &entries {
-            moves.take_entry(*on, entry.offset, key, entry.value.as_deref());
+            moves.take_entry(*on, entry.offset, key, entry.value.as_ref());
         }
-        stops.into_iter().for_each(|(id, task)| moves.follow(id, task));
+        stops
+            .into_iter()
+            .for_each(|(id, task)| moves.follow(id, task));
         let mut batch = CaseBatch::from_iter(moves.moves(homes));
         for (on, key, entry) in &entries {
             batch.take_entry(*on, key, entry.value.as_ref());
         }
         let of_cases = batch.into_puts(self.wall(0));
-        of_cases.map(|puts| self.writes_to(Topic::Cases, puts)).collect()
+        of_cases
+            .map(|puts| self.writes_to(Topic::Cases, puts))
+            .collect()
     }
 
     /// Only a guard with the records' own versions may wait for an operator, who soon names the partitioner.
@@ -224,10 +250,14 @@ impl World {
         let was_closing = std::mem::take(&mut leader.is_closing);
         if self.random.chance(20) {
             leader.confirmed = Some(Partitioner::Custom);
-            self.reached.insert(Situation::Swarm("partitioner confirmed"));
+            self.reached
+                .insert(Situation::Swarm("partitioner confirmed"));
         }
         if was_closing && state.unfinished().is_none() {
-            let puts = state.stages.keys().map(|task| reopening_entry(state, *task));
+            let puts = state
+                .stages
+                .keys()
+                .map(|task| reopening_entry(state, *task));
             let writes = self.state_writes(puts);
             self.cluster.commit_as_operator(writes, Vec::new());
         }

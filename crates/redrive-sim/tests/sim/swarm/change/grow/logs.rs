@@ -57,7 +57,9 @@ impl ClusterLogs {
     pub(super) fn finished(&self) -> BTreeSet<RecordOrigin> {
         let mut roots = BTreeSet::new();
         for (task, records) in (0..).zip(&self.records) {
-            let finished = records.iter().filter(|(_, progress)| *progress == Progress::Finished);
+            let finished = records
+                .iter()
+                .filter(|(_, progress)| *progress == Progress::Finished);
             roots.extend(finished.map(|(record, _)| RecordOrigin::source(task, record.offset.0)));
         }
         roots
@@ -93,7 +95,9 @@ impl ClusterLogs {
             next,
             limit: Offset(log.end()),
             end: Offset(log.end()),
-            is_unplaced: found.mark.is_some_and(|mark| mark.growth == Growth::Unplaced),
+            is_unplaced: found
+                .mark
+                .is_some_and(|mark| mark.growth == Growth::Unplaced),
         });
     }
 }

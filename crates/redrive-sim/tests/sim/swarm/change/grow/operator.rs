@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use redrive_core::operator::case::{Case, CaseId, CasePlacement, CasePlacements, Change, State, Step};
+use redrive_core::operator::case::{
+    Case, CaseId, CasePlacement, CasePlacements, Change, State, Step,
+};
 use redrive_core::operator::control::Command;
 use redrive_core::record::Record;
 use redrive_core::record::position::Partition;
@@ -33,7 +35,8 @@ impl World {
             let Some(case) = cases.get(&id) else {
                 continue;
             };
-            if case.state != State::Open || self.faults == Faults::Strike && self.random.chance(80) {
+            if case.state != State::Open || self.faults == Faults::Strike && self.random.chance(80)
+            {
                 continue;
             }
             let replayed = &mut self.changes.growing.replayed;
@@ -44,8 +47,9 @@ impl World {
             }
             let task = self.task_of_case(&id, partition);
             if is_new && id.number == 1 && is_replayable(&letter) && self.random.chance(60) {
-                self.reached
-                    .extend((task != partition).then_some(Situation::Swarm("replayed in another task")));
+                self.reached.extend(
+                    (task != partition).then_some(Situation::Swarm("replayed in another task")),
+                );
                 self.send_dead_letter(letter, Consent::None);
             } else if is_strict {
                 let command = Command::Case {
@@ -113,7 +117,9 @@ impl World {
     /// The latest step of each case.
     fn stored_cases(&self) -> BTreeMap<CaseId, Case> {
         let entries = self.case_entries();
-        let steps = entries.iter().filter_map(|(_, key, entry)| Step::read(key, entry.value.as_ref()));
+        let steps = entries
+            .iter()
+            .filter_map(|(_, key, entry)| Step::read(key, entry.value.as_ref()));
         let mut steps = Vec::from_iter(steps);
         steps.sort_by_key(|step| step.case.version);
         steps.into_iter().map(|step| (step.id, step.case)).collect()
