@@ -18,9 +18,9 @@ use redrive_kafka::client::error::{AdminError, OpsError};
 use redrive_kafka::operator::control_client::Actor;
 use redrive_topology::model::{Pipeline, Topology};
 
-mod backlog;
 mod cases;
 mod input_topic;
+mod lists;
 mod logs;
 mod progress;
 mod rounds;

@@ -135,16 +135,9 @@ impl CopierLog {
                 "a tool has set the copier's offset, and may have moved it past records that are not copied"
             );
         }
-        if let Some(count) = plan.grown_to {
-            let first = usize::try_from(plan.first_count.get()).unwrap_or(usize::MAX);
+        if let Some(growth) = plan.growth {
+            let count = growth.to.get();
             info!(pipeline, %topic, count, "a source topic has more partitions");
-            if !count.is_multiple_of(first) {
-                warn!(
-                    pipeline, %topic, count, first,
-                    "the partition count is no multiple of the first one: keys may move between \
-                     old partitions, and with `order = \"none\"` they can be reordered"
-                );
-            }
         }
     }
 

@@ -176,7 +176,7 @@ mod full {
     }
 
     #[test]
-    fn a_source_topic_with_a_backlog_waits_for_the_command() {
+    fn a_source_topic_with_a_backlog_keeps_its_order_without_a_command() {
         let scene = Scene::with_sources(2, OFFSET_GUARD);
         let process = scene.run();
         let old = scene.writer(JAVA[1], 2);
@@ -191,27 +191,50 @@ mod full {
             old.send((0..KEYS).filter(|key| !has_switched(key)), revision);
         }
         let _process = scene.run();
-        scene.await_status("has grown from 2 to 3 partitions");
-        assert_printed(scene.command(GROW), 0, "no source topic waits");
         scene.assert_rows(6 * KEYS, 6);
+        assert_printed(scene.command(GROW), 0, "no source topic waits");
     }
 
-    #[test]
-    fn a_source_topic_whose_keys_change_tasks_waits_for_their_retries() {
+    fn placed_by_source_partition() -> Scene {
         let mut scene = Scene::with_sources(2, OFFSET_GUARD);
         scene.draft = scene
             .draft
             .clone()
             .key("tenants.key.header", "'tenant'")
             .key("tenants.partitioned", "true");
+        scene
+    }
+
+    #[test]
+    fn keys_that_are_placed_by_source_partition_stay_behind_their_retries() {
+        let scene = placed_by_source_partition();
         let _process = scene.run();
         scene.fail_first_revision(2);
         Kafka::shared().grow(&scene.source, 3);
         scene.send(3, 2);
-        scene.await_status("has grown from 2 to 3 partitions");
+        let input = scene.draft.compile(Kafka::shared()).pipelines[0]
+            .source
+            .clone();
+        eventually("the topic is copied while the retries wait", || {
+            u32::try_from(Kafka::shared().count(input.as_str())) == Ok(2 * KEYS)
+        });
         scene.heal();
-        assert_printed(scene.command(GROW), 0, "no source topic waits");
         scene.assert_rows(2 * KEYS, 2);
+    }
+
+    #[test]
+    fn a_source_topic_with_few_keys_waits_for_its_partitioner() {
+        let scene = placed_by_source_partition();
+        let _process = scene.run();
+        scene.writer(JAVA[1], 2).send(0..1, 1);
+        eventually("the key is handled", || {
+            scene.table.successes.load(Ordering::SeqCst) == 1
+        });
+        Kafka::shared().grow(&scene.source, 3);
+        scene.await_status("has grown from 2 to 3 partitions");
+        assert_printed(scene.command(GROW), 0, "no source topic waits");
+        scene.send(3, 2);
+        scene.assert_rows(KEYS + 1, 2);
     }
 
     #[test]

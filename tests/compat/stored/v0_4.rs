@@ -92,7 +92,7 @@ fn released_copier_marks_are_read_and_match_the_same_list() {
         let (offset, metadata) = RELEASED.commit(COPIER_OFFSETS, topic);
         let mark = CopyMark::read(&metadata).unwrap();
         assert_eq!(
-            (offset, mark.first_count.get(), mark.until),
+            (offset, mark.first_count.get(), mark.merged_from),
             (copied, 2, None)
         );
         assert!(mark.topic.is_some());

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use backlog::{Backlog, NextStep};
 pub use barrier::{Barrier, KEYS_MOVED, KEYS_MOVED_KEY, STAGE_KEY, Stage};
 pub use homes::Homes;
 pub use moves::Move;
@@ -25,7 +24,6 @@ pub(super) use turn::entry_of;
 pub use turn::{Access, KeyId, Turn, Turns};
 pub use unfinished::{Logs, Progress, SourcePartition, SourceRecord};
 
-mod backlog;
 mod barrier;
 mod homes;
 mod inference;
@@ -61,8 +59,6 @@ pub struct Layout {
     pub partitioner: Partitioner,
     /// The target partition count.
     pub partitions: NonZeroU32,
-    /// The source's current partition count. It is higher if the topic has grown again.
-    pub source: NonZeroU32,
 }
 
 impl Layout {
@@ -70,7 +66,6 @@ impl Layout {
         Self {
             partitioner,
             partitions,
-            source: partitions,
         }
     }
 
@@ -82,25 +77,6 @@ impl Layout {
     /// Every partition.
     pub fn all(self) -> impl Iterator<Item = Partition> {
         (0..self.partitions.get().cast_signed()).map(Partition)
-    }
-
-    /// Returns whether an unread record on partition `on` was produced before the topic grew, and
-    /// would be separated from its key's state.
-    pub fn strands(self, key: &[u8], on: Partition) -> bool {
-        !self.explains(key, on, self.partitions.get())
-    }
-
-    /// Returns whether no partition count puts the key on partition `on`.
-    pub fn is_unexplained(self, key: &[u8], on: Partition) -> bool {
-        !self.explains(key, on, 1)
-    }
-
-    /// Returns whether the key maps to `on` for some partition count of at least `least`.
-    fn explains(self, key: &[u8], on: Partition, least: u32) -> bool {
-        let mut counts = (least..=self.source.get())
-            .rev()
-            .filter_map(NonZeroU32::new);
-        counts.any(|count| self.partitioner.explains(key, on, count))
     }
 }
 

@@ -5,10 +5,13 @@
 //! transactional id, reads the stable offsets, creates it, and then repeats:
 //!
 //! 1. Every [`DISCOVERY_INTERVAL`]: [`Copier::discover`], and for each topic that it returns
-//!    [`Copier::plan`], [`Plan::in_key_order`] and [`Copier::adopt`].
+//!    [`Copier::plan`], [`Plan::keeping_tasks`] and [`Copier::adopt`].
 //! 2. If [`Copier::needs_progress`]: [`Copier::on_progress`].
-//! 3. Apply [`Copier::fetch_changes`].
-//! 4. [`Copier::admit`] the fetched records, and commit their copies with [`Copier::take_offsets`].
+//! 3. For each topic in [`Copier::needs_ends`]: [`Copier::on_ends`].
+//! 4. Apply [`Copier::fetch_changes`].
+//! 5. [`Copier::admit`] the records of [`Copier::next_merged`] and the fetched ones, and commit their
+//!    copies with [`Copier::take_offsets`]. If [`Copier::is_merging`], [`Copier::queue`] a fetched record
+//!    instead.
 //!
 //! After a failed or doubtful transaction, the driver drops it and starts again.
 
@@ -19,19 +22,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::sources::{Placement, Sources};
+use crate::record::Record;
 use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use crate::time::Monotonic;
 use crate::worker::consumer::FailureCopy;
 
+mod fit;
 mod growth;
 mod lead;
 mod list_mark;
 mod mark;
+mod merge;
 mod placement;
 mod plan;
 mod refusals;
 
-pub use growth::{GrowthRisk, KeyPartitions};
+pub use fit::PartitionerFit;
+pub use growth::TopicGrowth;
 use lead::Lead;
 pub use lead::{InputProgress, LEAD_RECORDS};
 use list_mark::IdleTopics;
@@ -39,6 +46,7 @@ pub use list_mark::{
     Beginning, LIST_BYTES, LIST_PARTITION, StartProgress, complete_list_mark, earlier_list,
 };
 pub use mark::CopyMark;
+use merge::Merge;
 pub use placement::place;
 use plan::Cursor;
 pub use plan::{PartitionFacts, Plan, StoredOffset, Trouble, Unfinished, group_start};
@@ -82,6 +90,8 @@ pub struct Copier {
     settings: CopierSettings,
     listed: BTreeMap<TopicName, Listed>,
     topics: BTreeMap<TopicName, Topic>,
+    /// Those of `topics` that have grown recently, and are not suspended.
+    merges: BTreeMap<TopicName, Merge>,
     /// The topics of the first discovery that are not new and not adopted yet.
     older: Option<BTreeMap<TopicName, (Option<TopicId>, Beginning)>>,
     suspended: BTreeMap<TopicName, Monotonic>,
@@ -103,13 +113,8 @@ pub struct Copier {
 
 #[derive(Debug)]
 struct Topic {
-    id: Option<TopicId>,
-    first_count: NonZeroU32,
+    mark: CopyMark,
     cursors: Vec<Cursor>,
-    /// The number of partitions that have not reached their end at the last growth.
-    behind: usize,
-    /// See [`Plan::in_key_order`]. Its limits are not stored, and do not end when all are reached.
-    is_partial: bool,
     is_suspended: bool,
 }
 
@@ -118,30 +123,13 @@ impl Topic {
         self.cursors.get_mut(usize::try_from(partition.0).ok()?)
     }
 
-    /// Moves an open partition forward, but not past its end at a growth. Returns whether it has
-    /// reached that end with this call.
+    /// Returns whether the partition has moved forward.
     fn advance(&mut self, partition: Partition, to: Offset) -> bool {
-        let Some(cursor) = self.cursor(partition) else {
+        let Some(cursor) = self.cursor(partition).filter(|cursor| cursor.next < to) else {
             return false;
         };
-        let to = cursor.until.map_or(to, |until| until.min(to));
-        if to <= cursor.next {
-            return false;
-        }
         cursor.next = to;
         cursor.is_uncommitted = true;
-        if !cursor.waits() {
-            return false;
-        }
-        // Later records may have been discarded, so the fetch has to start again.
-        cursor.is_interrupted = true;
-        self.behind = self.behind.saturating_sub(1);
-        if self.behind == 0 && !self.is_partial {
-            for cursor in &mut self.cursors {
-                cursor.until = None;
-                cursor.is_uncommitted = true;
-            }
-        }
         true
     }
 
@@ -164,6 +152,7 @@ impl Copier {
         Self {
             listed: BTreeMap::new(),
             topics: BTreeMap::new(),
+            merges: BTreeMap::new(),
             older: None,
             suspended: BTreeMap::new(),
             idle: IdleTopics::read(list_mark.as_deref()),
@@ -201,15 +190,13 @@ impl Copier {
             );
         }
         self.topics.retain(|name, topic| {
-            // A second growth waits until the first is complete.
-            let has_grown =
-                |listed: &Listed| listed.partitions > topic.cursors.len() && topic.behind == 0;
-            let is_same = listed
-                .get(name)
-                .is_some_and(|listed| listed.id == topic.id && !has_grown(listed));
+            let is_same = listed.get(name).is_some_and(|listed| {
+                listed.id == topic.mark.topic && listed.partitions <= topic.cursors.len()
+            });
             let stays = is_same && !topic.is_suspended;
             if !stays {
-                self.is_list_outdated |= self.idle.set(name, topic.id, true);
+                self.is_list_outdated |= self.idle.set(name, topic.mark.topic, true);
+                self.merges.remove(name);
                 let open = (0..)
                     .zip(&topic.cursors)
                     .filter(|(_, cursor)| cursor.is_open);
@@ -291,13 +278,14 @@ impl Copier {
     pub fn adopt(&mut self, plan: Plan, now: Monotonic) {
         let name = plan.topic;
         let older = self.older.as_mut().and_then(|older| older.remove(&name));
-        self.is_list_outdated |= self.idle.set(&name, plan.id, false) || older.is_some();
-        let is_behind = |cursor: &&Cursor| cursor.until.is_some() && !cursor.waits();
+        self.is_list_outdated |= self.idle.set(&name, plan.mark.topic, false) || older.is_some();
+        if let Some(from) = plan.mark.merged_from {
+            let next = Vec::from_iter(plan.cursors.iter().map(|cursor| cursor.next));
+            let merge = Merge::new(from, &next, self.merges.len(), now);
+            self.merges.insert(name.clone(), merge);
+        }
         let topic = Topic {
-            id: plan.id,
-            first_count: plan.first_count,
-            behind: plan.cursors.iter().filter(is_behind).count(),
-            is_partial: plan.is_partial,
+            mark: plan.mark,
             cursors: plan.cursors,
             is_suspended: false,
         };
@@ -310,6 +298,7 @@ impl Copier {
     pub fn suspend(&mut self, name: &TopicName, until: Monotonic) {
         if let Some(topic) = self.topics.get_mut(name) {
             topic.is_suspended = true;
+            self.merges.remove(name);
             self.changed.insert(name.clone());
         }
         self.suspended.insert(name.clone(), until);
@@ -349,23 +338,84 @@ impl Copier {
                 continue;
             };
             let may_fetch = !topic.is_suspended && !self.lead.is_held(&name);
+            let merge = self.merges.get(&name);
             for (partition, cursor) in (0..).map(Partition).zip(&mut topic.cursors) {
-                let is_wanted = may_fetch && !cursor.waits();
                 let is_interrupted = mem::take(&mut cursor.is_interrupted);
-                if cursor.is_open && (is_interrupted || !is_wanted) {
+                let wanted = match merge {
+                    Some(merge) => merge.fetch_from(partition, cursor.is_open && !is_interrupted),
+                    None => may_fetch.then_some(cursor.next),
+                };
+                if cursor.is_open && (is_interrupted || wanted.is_none()) {
                     close.push((name.clone(), partition));
                 }
-                if is_wanted && (is_interrupted || !cursor.is_open) {
+                if let Some(offset) = wanted
+                    && (is_interrupted || !cursor.is_open)
+                {
                     open.push(Origin {
                         topic: name.clone(),
                         partition,
-                        offset: cursor.next,
+                        offset,
                     });
                 }
-                cursor.is_open = is_wanted;
+                cursor.is_open = wanted.is_some();
             }
         }
         FetchChanges { close, open }
+    }
+
+    /// Whether the topic has grown recently, so that its fetched records go to [`Self::queue`].
+    pub fn is_merging(&self, name: &TopicName) -> bool {
+        self.merges.contains_key(name)
+    }
+
+    /// Keeps a fetched record for [`Self::next_merged`]. Or it is discarded, and is fetched again later.
+    pub fn queue(&mut self, name: &TopicName, partition: Partition, record: Record) {
+        let Some((topic, merge)) = self.topics.get_mut(name).zip(self.merges.get_mut(name)) else {
+            return;
+        };
+        if !topic.is_reading(partition) {
+            return;
+        }
+        merge.push(partition, record);
+        if merge.fetch_from(partition, true).is_none()
+            && let Some(cursor) = topic.cursor(partition)
+        {
+            cursor.is_interrupted = true;
+            self.changed.insert(name.clone());
+        }
+    }
+
+    /// The queued record to [admit](Self::admit) next. It is returned until it is admitted.
+    pub fn next_merged(&mut self, now: Monotonic) -> Option<(Origin, Record)> {
+        self.end_merges(now);
+        let merges = self.merges.iter_mut();
+        let mut unheld = merges.filter(|(name, _)| !self.lead.is_held(name));
+        unheld.find_map(|(name, merge)| {
+            let (partition, record) = merge.peek(now)?;
+            let origin = Origin {
+                topic: name.clone(),
+                partition,
+                offset: record.offset,
+            };
+            Some((origin, record))
+        })
+    }
+
+    /// The topics whose merge waits for the ends of their partitions.
+    pub fn needs_ends(&self, now: Monotonic) -> Vec<TopicName> {
+        let due = self
+            .merges
+            .iter()
+            .filter(|(_, merge)| merge.needs_ends(now));
+        due.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Takes the high watermark of each of a topic's [partitions](Self::positions). They were read after
+    /// [`Self::needs_ends`] was called at `now`.
+    pub fn on_ends(&mut self, name: &TopicName, ends: &[Offset], now: Monotonic) {
+        if let Some(merge) = self.merges.get_mut(name) {
+            merge.on_ends(ends, now);
+        }
     }
 
     /// Returns the input partition of a fetched record, whose copy must then be in the next
@@ -379,10 +429,10 @@ impl Copier {
     ) -> Option<Partition> {
         let placement = self.settings.sources.placement;
         let partitions = self.settings.partitions;
-        self.admit_by(origin, bytes, now, |first_count| {
+        self.admit_by(origin, bytes, now, |mark| {
             let mut placed_as = origin.clone();
             if placement == Placement::SourcePartition {
-                placed_as.partition = CopyMark::first_partition(origin.partition, first_count);
+                placed_as.partition = mark.first_partition(origin.partition, key);
             }
             place(placement, &placed_as, key, partitions)
         })
@@ -402,41 +452,42 @@ impl Copier {
 
     /// Whether a fetched record of this partition could be admitted.
     pub fn is_reading(&mut self, origin: &Origin) -> bool {
-        self.topics
-            .get_mut(&origin.topic)
-            .is_some_and(|topic| topic.is_reading(origin.partition))
+        self.is_merging(&origin.topic)
+            || self
+                .topics
+                .get_mut(&origin.topic)
+                .is_some_and(|topic| topic.is_reading(origin.partition))
     }
 
-    /// `place` gets the topic's first partition count.
     fn admit_by(
         &mut self,
         origin: &Origin,
         bytes: usize,
         now: Monotonic,
-        place: impl FnOnce(NonZeroU32) -> Partition,
+        place: impl FnOnce(&CopyMark) -> Partition,
     ) -> Option<Partition> {
         let topic = self.topics.get_mut(&origin.topic)?;
-        if !topic.is_reading(origin.partition) {
+        let merge = self.merges.get_mut(&origin.topic);
+        if merge.is_none() && !topic.is_reading(origin.partition) {
             return None;
         }
-        let first_count = topic.first_count;
+        let target = place(&topic.mark);
         let cursor = topic.cursor(origin.partition)?;
         if origin.offset < cursor.next {
             return None;
         }
-        if cursor.until.is_some_and(|until| origin.offset >= until) {
-            self.passed(origin, now);
-            return None;
-        }
-        let target = place(first_count);
         if !self.lead.try_add(&origin.topic, target, bytes) {
-            cursor.is_interrupted = true;
+            cursor.is_interrupted |= merge.is_none();
             self.changed.insert(origin.topic.clone());
             return None;
         }
-        if topic.advance(origin.partition, origin.offset.next()) {
+        let mut next = origin.offset.next();
+        if let Some(merge) = merge {
+            merge.pop(origin.partition);
+            next = merge.position(origin.partition).unwrap_or(next);
             self.changed.insert(origin.topic.clone());
         }
+        topic.advance(origin.partition, next);
         self.commit_by(&origin.topic, now);
         Some(target)
     }
@@ -446,13 +497,14 @@ impl Copier {
         let Some(topic) = self.topics.get_mut(&next.topic) else {
             return;
         };
-        let is_ahead = topic
-            .cursor(next.partition)
-            .is_some_and(|cursor| next.offset > cursor.next);
-        if is_ahead && topic.is_reading(next.partition) {
-            if topic.advance(next.partition, next.offset) {
-                self.changed.insert(next.topic.clone());
-            }
+        if !topic.is_reading(next.partition) {
+            return;
+        }
+        let queued = self.merges.get_mut(&next.topic).and_then(|merge| {
+            merge.pass(next.partition, next.offset);
+            merge.position(next.partition)
+        });
+        if topic.advance(next.partition, queued.unwrap_or(next.offset)) {
             self.commit_by(&next.topic, now.plus(PASSED_DELAY));
         }
     }
@@ -487,17 +539,12 @@ impl Copier {
             };
             for (partition, cursor) in (0..).map(Partition).zip(&mut topic.cursors) {
                 if mem::take(&mut cursor.is_uncommitted) || takes_all && !topic.is_suspended {
-                    let mark = CopyMark {
-                        topic: topic.id,
-                        first_count: topic.first_count,
-                        until: if topic.is_partial { None } else { cursor.until },
-                    };
                     let origin = Origin {
                         topic: name.clone(),
                         partition,
                         offset: cursor.next,
                     };
-                    offsets.push((origin, mark.to_string()));
+                    offsets.push((origin, topic.mark.to_string()));
                 }
             }
         }
@@ -517,6 +564,23 @@ impl Copier {
     /// The topics that wait for the tasks.
     pub fn held(&self) -> impl Iterator<Item = &TopicName> {
         self.lead.held()
+    }
+
+    /// The records that are still queued are fetched again.
+    fn end_merges(&mut self, now: Monotonic) {
+        let over = self.merges.iter().filter(|(_, merge)| merge.is_over());
+        for name in Vec::from_iter(over.map(|(name, _)| name.clone())) {
+            self.merges.remove(&name);
+            if let Some(topic) = self.topics.get_mut(&name) {
+                topic.mark.merged_from = None;
+                for cursor in &mut topic.cursors {
+                    cursor.is_interrupted = true;
+                    cursor.is_uncommitted = true;
+                }
+            }
+            self.commit_by(&name, now);
+            self.changed.insert(name);
+        }
     }
 
     fn commit_by(&mut self, topic: &TopicName, at: Monotonic) {

@@ -161,10 +161,10 @@ impl Session<'_> {
                 log: logs.remove(&place),
                 start: starts.offsets.get(&place).copied(),
             });
+            let facts = Vec::from_iter(facts);
             let refused = live
                 .remove(name)
                 .or_else(|| starts.refused.get(name).cloned());
-            let facts = Vec::from_iter(facts);
             let plan = refused.map_or_else(|| self.copier.plan(name, &facts), Err);
             if matches!(plan, Err(Trouble::PastEnd(_))) && self.forbidden(&[name])?.is_empty() {
                 self.copier.note_past_end(name, &facts);
@@ -172,8 +172,8 @@ impl Session<'_> {
             let settings = &self.context.settings;
             let limit = self.context.limits.get(name);
             let plan = plan.and_then(|plan| {
-                let keys_in = |ranges: &_| growth::keys_in(settings, name, ranges).ok();
-                plan.in_key_order(&settings.pipeline.policy, limit, keys_in)
+                let inspect = |fit| growth::inspect(settings, name, &facts, fit).ok();
+                plan.keeping_tasks(&settings.pipeline.policy, limit, inspect)
             });
             match plan {
                 Ok(plan) => plans.push(plan),

@@ -32,7 +32,12 @@ impl LogLookup {
         settings: &TransactorSettings,
         places: &[Place],
     ) -> Result<BTreeMap<Place, Range<Offset>>, Failure> {
-        Ok(offsets::logs(self.client(settings)?, places, TIMEOUT)?)
+        let logs = offsets::logs(self.client(settings)?, places, TIMEOUT);
+        if logs.is_err() {
+            // Its metadata may lack new partitions.
+            self.0 = None;
+        }
+        Ok(logs?)
     }
 
     pub(super) fn progress(

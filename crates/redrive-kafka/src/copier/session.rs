@@ -145,6 +145,7 @@ impl<'a> Session<'a> {
             let progress = self.lookup.progress(&self.context.settings, &self.input)?;
             self.copier.on_progress(&progress, self.context.now());
         }
+        self.read_ends();
         self.apply_fetch_changes()?;
         self.transact(Some(IDLE_WAIT))?;
         backlog::track(self.context, &self.copier, &mut self.lookup, false);

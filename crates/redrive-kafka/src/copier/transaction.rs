@@ -24,9 +24,9 @@ use crate::transaction::producer::{
 };
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::input::Copied;
-use redrive_core::record::position::{Origin, Partition, TopicName};
+use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::time::Monotonic;
+use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::consumer::{FailureCopy, OTHER_GROUP};
 use redrive_core::worker::copier::{Form, Listed, Trouble};
 use redrive_core::worker::event::RecordDefect;
@@ -43,6 +43,68 @@ struct Copies {
     origins: Vec<Origin>,
     bytes: usize,
     not_copied: Vec<(Origin, Reason)>,
+}
+
+/// A source record. Its key and value are not copied in memory.
+struct Incoming<'a> {
+    timestamp: Timestamp,
+    key: Option<&'a [u8]>,
+    value: Option<&'a [u8]>,
+    headers: Vec<Header>,
+    unnamed_headers: usize,
+    bytes: usize,
+}
+
+impl<'a> Incoming<'a> {
+    fn of_fetched(fetched: &'a Fetched<'_>) -> Self {
+        let (key, value) = fetched.key_and_value();
+        let mut incoming = Self {
+            timestamp: fetched.timestamp(),
+            key,
+            value,
+            headers: Vec::new(),
+            unnamed_headers: 0,
+            bytes: length(key) + length(value),
+        };
+        for header in fetched.headers() {
+            incoming.bytes += header.name.len() + length(header.value);
+            match str::from_utf8(header.name) {
+                Ok(name) => incoming.headers.push(Header {
+                    name: HeaderName::new(name),
+                    value: header.value.map(Bytes::copy_from_slice),
+                }),
+                Err(_) => incoming.unnamed_headers += 1,
+            }
+        }
+        incoming
+    }
+
+    fn of_record(record: &'a Record) -> Self {
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
+        let size = |header: &Header| header.name.as_str().len() + length(header.value.as_deref());
+        Self {
+            timestamp: record.timestamp,
+            key,
+            value,
+            headers: record.headers.clone(),
+            unnamed_headers: record.unnamed_headers,
+            bytes: length(key) + length(value) + record.headers.iter().map(size).sum::<usize>(),
+        }
+    }
+
+    /// Moves the headers into the record.
+    fn take_record(&mut self, offset: Offset) -> Record {
+        Record {
+            offset,
+            timestamp: self.timestamp,
+            key: self.key.map(Bytes::copy_from_slice),
+            value: self.value.map(Bytes::copy_from_slice),
+            headers: mem::take(&mut self.headers),
+            unnamed_headers: self.unnamed_headers,
+            decoded: None,
+        }
+    }
 }
 
 impl Session<'_> {
@@ -66,7 +128,28 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Leaves half of a transaction to the other topics.
+    fn copy_merged(&mut self, copies: &mut Copies) -> Result<(), Failure> {
+        let mut now = self.context.now();
+        let until = now.plus(LONGEST / 2);
+        while copies.origins.len() < MOST_RECORDS / 2
+            && copies.bytes < self.context.memory / 4
+            && now < until
+            && let Some((origin, record)) = self.copier.next_merged(now)
+        {
+            self.copy(Incoming::of_record(&record), origin, now, copies)?;
+            now = self.context.now();
+        }
+        Ok(())
+    }
+
     fn copy_fetched(&mut self, wait: Duration, copies: &mut Copies) -> Result<(), Failure> {
+        self.copy_merged(copies)?;
+        let wait = if copies.origins.is_empty() {
+            wait
+        } else {
+            Duration::ZERO
+        };
         let fetches = Rc::clone(&self.fetches);
         let mut next = fetches.next(wait);
         let mut now = self.context.now();
@@ -83,7 +166,11 @@ impl Session<'_> {
                     offset,
                 };
                 match fetched.error() {
-                    None => self.copy(&fetched, origin, now, copies)?,
+                    None if self.copier.is_merging(&topic) => {
+                        let record = Incoming::of_fetched(&fetched).take_record(offset);
+                        self.copier.queue(&topic, partition, record);
+                    }
+                    None => self.copy(Incoming::of_fetched(&fetched), origin, now, copies)?,
                     Some(code) => self.on_fetch_error(&origin, code),
                 }
             }
@@ -126,42 +213,28 @@ impl Session<'_> {
 
     fn copy(
         &mut self,
-        fetched: &Fetched<'_>,
+        mut incoming: Incoming<'_>,
         origin: Origin,
         now: Monotonic,
         copies: &mut Copies,
     ) -> Result<(), Failure> {
-        let (mut key, mut value) = fetched.key_and_value();
-        let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
-        let mut given = Vec::new();
-        let mut not_copied = None;
-        let mut bytes = length(key) + length(value);
-        for header in fetched.headers() {
-            bytes += header.name.len() + length(header.value);
-            match str::from_utf8(header.name) {
-                Ok(name) => given.push(Header {
-                    name: HeaderName::new(name),
-                    value: header.value.map(Bytes::copy_from_slice),
-                }),
-                Err(_) => not_copied = Some(Reason::BadHeaderName),
-            }
-        }
         let mut failure = None;
         if self.context.settings.pipeline.policy.consumer.is_some() {
-            let record = Record {
-                offset: origin.offset,
-                timestamp: fetched.timestamp(),
-                key: key.map(Bytes::copy_from_slice),
-                value: value.map(Bytes::copy_from_slice),
-                headers: mem::take(&mut given),
-                unnamed_headers: not_copied.is_some().into(),
-                decoded: None,
-            };
+            let record = incoming.take_record(origin.offset);
             failure = self.normalise(&origin, &record);
             if failure.is_none() {
                 return Ok(());
             }
         }
+        let Incoming {
+            timestamp,
+            mut key,
+            mut value,
+            headers: mut given,
+            unnamed_headers,
+            mut bytes,
+        } = incoming;
+        let mut not_copied = (unnamed_headers > 0).then_some(Reason::BadHeaderName);
         let admitted = match &failure {
             Some(failure) => {
                 let record = &failure.record;
@@ -186,7 +259,7 @@ impl Session<'_> {
         }
         let copied = Copied {
             origin,
-            timestamp: fetched.timestamp(),
+            timestamp,
             not_copied,
         };
         let mut headers = copied.headers(&given, &mut self.packer);
@@ -401,4 +474,8 @@ pub(super) fn send_offsets(
         element.set_metadata(metadata);
     }
     producer.send_offsets_as_non_member(&list, group, TIMEOUT)
+}
+
+fn length(part: Option<&[u8]>) -> usize {
+    part.map_or(0, <[u8]>::len)
 }

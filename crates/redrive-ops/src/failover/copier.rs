@@ -155,9 +155,12 @@ impl<'a> Copier<'a> {
         let mut unclear = None;
         let mirrored = offsets_of(&self.group, logs)?;
         let old_name = mirror.old_name(topic);
-        let first_count = input.first_count(&old_name, logs.len(), &mirrored);
+        let mark = CopyMark {
+            topic: self.group.topic_id(topic)?,
+            ..input.mark(&old_name, logs.len(), &mirrored)
+        };
         let logs = unassumed(mirror, logs, &mirrored)?;
-        let mut seen = input.match_with(mirror, &logs, first_count)?;
+        let mut seen = input.match_with(mirror, &logs, &mark)?;
         let may_be_decided = seen.values().any(|seen| {
             let missing = input.missing(seen);
             seen.iter().any(|record| {
@@ -168,8 +171,6 @@ impl<'a> Copier<'a> {
         // read a topic with a prefix, and cannot leave a record out.
         let copies_all =
             pipeline.policy.verifies() || has_old_origins || mirror.has_prefix() || may_be_decided;
-        let waiting = new_partitions(&logs, &mirrored);
-        let id = self.group.topic_id(topic)?;
         let mut gaps = BTreeMap::new();
         for log in &logs {
             let seen = seen.remove(&log.partition).unwrap_or_default();
@@ -186,16 +187,6 @@ impl<'a> Copier<'a> {
             let next = match first {
                 Some(first) if !copies_all => *first,
                 Some(_) | None => log.to,
-            };
-            let until = if waiting.contains(&log.partition) {
-                next
-            } else {
-                log.to
-            };
-            let mark = CopyMark {
-                topic: id,
-                first_count,
-                until: (!waiting.is_empty()).then_some(until),
             };
             let offsets = self.offsets.entry(topic.clone()).or_default();
             offsets.insert(log.partition, (next, mark.to_string()));
@@ -226,7 +217,7 @@ impl<'a> Copier<'a> {
                             (failure.task(input.partitions), failure.into_record(origin))
                         }
                         None => (
-                            input.place(&origin, record.key.as_deref(), first_count),
+                            input.place(&origin, record.key.as_deref(), &mark),
                             copy_of(origin, record),
                         ),
                     };
@@ -254,8 +245,7 @@ impl<'a> Copier<'a> {
             let logs = ranges::existing(&mirror.client.logs, &topic)?;
             let mark = CopyMark {
                 topic: self.group.topic_id(&topic)?,
-                first_count: input.first_count(&topic, logs.len(), &TopicOffsets::new()),
-                until: None,
+                ..input.mark(&topic, logs.len(), &TopicOffsets::new())
             };
             let start = |log: &OffsetRange| (log.partition, (log.from, mark.to_string()));
             self.offsets.insert(topic, logs.iter().map(start).collect());
@@ -367,16 +357,17 @@ impl Input {
         }
     }
 
-    fn place(&self, origin: &Origin, key: Option<&[u8]>, first_count: NonZeroU32) -> Partition {
+    fn place(&self, origin: &Origin, key: Option<&[u8]>, mark: &CopyMark) -> Partition {
         let mut origin = origin.clone();
         if self.placement == Placement::SourcePartition {
-            origin.partition = CopyMark::first_partition(origin.partition, first_count);
+            origin.partition = mark.first_partition(origin.partition, key);
         }
         copier::place(self.placement, &origin, key, self.partitions)
     }
 
-    /// See [`CopyMark::first_count`]. Without a mark, it is the highest that explains the copies.
-    fn first_count(&self, topic: &TopicName, count: usize, mirrored: &TopicOffsets) -> NonZeroU32 {
+    /// The mark for a topic with `count` partitions. If none is mirrored, it has the highest
+    /// [first count](CopyMark::first_count) that explains the copies.
+    fn mark(&self, topic: &TopicName, count: usize, mirrored: &TopicOffsets) -> CopyMark {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let explains = |first_count: &NonZeroU32| {
             self.placed
@@ -389,16 +380,27 @@ impl Input {
                         partition: *partition,
                         offset: Offset(0),
                     };
-                    self.place(&origin, None, *first_count) == *task
+                    self.place(&origin, None, &CopyMark::new(None, *first_count)) == *task
                 })
         };
         let mark = mirrored
             .values()
             .find_map(|(_, metadata)| CopyMark::read(metadata));
-        mark.map(|mark| mark.first_count)
-            .or_else(|| (1..=count).rev().filter_map(NonZeroU32::new).find(explains))
-            .or(NonZeroU32::new(count))
-            .unwrap_or(NonZeroU32::MIN)
+        let mark = mark.unwrap_or_else(|| {
+            let first = (1..=count).rev().filter_map(NonZeroU32::new).find(explains);
+            CopyMark::new(
+                None,
+                first.or(NonZeroU32::new(count)).unwrap_or(NonZeroU32::MIN),
+            )
+        });
+        let known = mirrored.keys().max().map(|last| last.0.unsigned_abs() + 1);
+        let grown_from = known
+            .filter(|known| *known < count)
+            .and_then(NonZeroU32::new);
+        CopyMark {
+            merged_from: mark.merged_from.or(grown_from),
+            ..mark
+        }
     }
 
     /// Reads the ranges of one source topic, and gives each copy to the first record that equals it.
@@ -406,7 +408,7 @@ impl Input {
         &mut self,
         mirror: &Mirror<'_>,
         logs: &[OffsetRange],
-        first_count: NonZeroU32,
+        mark: &CopyMark,
     ) -> Result<BTreeMap<Partition, Vec<Seen>>, OpsError> {
         let mut seen: BTreeMap<Partition, Vec<Seen>> = BTreeMap::new();
         let Some(topic) = logs.first().map(|log| mirror.old_name(&log.topic)) else {
@@ -420,10 +422,7 @@ impl Input {
                         .map_or(copy.task(self.partitions), |_| UNKNOWN_TASK),
                     by_named_origin(copy.record, copy.report.origin.as_ref()),
                 ),
-                None => (
-                    self.place(&origin, record.key.as_deref(), first_count),
-                    record,
-                ),
+                None => (self.place(&origin, record.key.as_deref(), mark), record),
             };
             let found = [true, false].into_iter().find_map(|has_value| {
                 let id = identity(&origin, record.timestamp, &record, has_value);
@@ -505,20 +504,6 @@ fn unassumed(
         log.from = log.from.min(committed).max(whole.from);
     }
     Ok(logs)
-}
-
-/// The partitions that a topic has gained, and that may still have been waiting for the old ones.
-fn new_partitions(logs: &[OffsetRange], mirrored: &TopicOffsets) -> BTreeSet<Partition> {
-    let is_new = |partition: &Partition| match mirrored.get(partition) {
-        Some((_, metadata)) => {
-            CopyMark::read(metadata).and_then(|mark| mark.until) == Some(Offset(0))
-        }
-        None => mirrored.keys().max().is_some_and(|last| last < partition),
-    };
-    logs.iter()
-        .map(|log| log.partition)
-        .filter(is_new)
-        .collect()
 }
 
 /// Hashes what a source record and its copy have in common on any cluster.

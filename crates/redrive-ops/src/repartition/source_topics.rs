@@ -1,38 +1,41 @@
-//! Lets the copier continue with source topics that have grown to no multiple of their partition count.
+//! Lets the copier continue with source topics that have grown, and whose partitioner it cannot infer.
 //!
-//! It works in the same [rounds](redrive_core::state::repartition::Backlog), but no state moves. The
-//! copier gets its limits as requests to its task.
+//! That concerns only topics that are placed by source partition. With the partitioner, their keys stay
+//! in their tasks. Otherwise they all go to one task, once their earlier records have ended.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::thread;
+use std::time::Duration;
 
-use super::backlog::{self, SourceScanner, list_counts, list_keys};
+use super::lists::{list_counts, list_keys};
 use super::progress::Progress;
 use super::tasks::{Closure, Tasks};
 use super::{
     POLL_INTERVAL, RepartitionError, RepartitionOutcome, RepartitionReport, RepartitionRequest,
-    tenants,
+    logs, tenants,
 };
 use redrive_core::config::sources::Sources;
 use redrive_core::operator::control::{Command, CopyLimit};
 use redrive_core::record::headers::input;
-use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::record::source_key;
-use redrive_core::state::repartition::{Layout, Partitioner, Reads};
-use redrive_core::worker::copier::{CopyMark, GrowthRisk};
+use redrive_core::state::repartition::{Homes, Layout, Partitioner, opening_entries};
+use redrive_core::time::Monotonic;
+use redrive_core::worker::copier::{CopyMark, PartitionerFit, TopicGrowth};
 use redrive_kafka::client::config::Isolation;
 use redrive_kafka::copier;
 use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::model::{Pipeline, Topology};
 
+/// A request is lost if task 0 moves before its copier has acted on it.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(15);
+
 /// A source topic of which only the old partitions have offsets.
 struct GrownTopic {
     name: TopicName,
-    positions: BTreeMap<Partition, Offset>,
-    from: NonZeroU32,
-    to: NonZeroU32,
-    risk: GrowthRisk,
+    growth: TopicGrowth,
+    mark: CopyMark,
 }
 
 struct Continuation<'a> {
@@ -42,13 +45,11 @@ struct Continuation<'a> {
     /// Readers for the pipeline's group and for the copier's.
     lanes: RangeReader,
     copier: RangeReader,
-    scanners: BTreeMap<TopicName, SourceScanner<'a>>,
-    /// The positions in each topic at the previous check.
-    positions: BTreeMap<TopicName, BTreeMap<Partition, Offset>>,
+    asked_at: BTreeMap<TopicName, Monotonic>,
     progress: Progress<'a>,
 }
 
-/// Returns once the copier reads all partitions of all source topics, or cannot.
+/// Returns once no source topic waits for a partitioner, or one cannot continue.
 pub fn run(
     topology: &Topology,
     pipeline: &Pipeline,
@@ -64,8 +65,7 @@ pub fn run(
         tasks: Tasks::open(topology, pipeline, request)?,
         lanes: RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?,
         copier: RangeReader::open(&topology.kafka, &as_copier, Isolation::Committed)?,
-        scanners: BTreeMap::new(),
-        positions: BTreeMap::new(),
+        asked_at: BTreeMap::new(),
         progress: Progress::new(on_wait),
     };
     let mut report = RepartitionReport::default();
@@ -80,8 +80,8 @@ pub fn run(
             return Ok((RepartitionOutcome::Done, report));
         }
         for topic in &grown {
-            report.partitions = topic.to.get();
-            report.source_partitions = topic.to.get();
+            report.partitions = topic.growth.to.get();
+            report.source_partitions = topic.growth.to.get();
             continuation.advance(topic, &mut report)?;
         }
         if request.dry_run && report.refusals.is_empty() {
@@ -107,97 +107,102 @@ impl Continuation<'_> {
             let offsets = self
                 .copier
                 .group_offsets(&name, (0..).take(to).map(Partition))?;
-            let last = offsets
-                .last_key_value()
-                .map(|(last, _)| last.0.unsigned_abs());
-            let from = last.and_then(|last| NonZeroU32::new(last + 1));
-            let Some((from, count)) = from.zip(NonZeroU32::new(to.try_into()?)) else {
+            let last = offsets.keys().next_back();
+            let from = last.and_then(|last| NonZeroU32::new(last.0.unsigned_abs() + 1));
+            let Some((from, to)) = from.zip(NonZeroU32::new(to.try_into()?)) else {
                 continue;
             };
             let mark = offsets
                 .values()
                 .find_map(|(_, metadata)| CopyMark::read(metadata));
-            let first = mark.map_or(from, |mark| mark.first_count);
-            let risk = GrowthRisk::of(policy, first, from.get().try_into()?, to);
-            let positions = offsets.into_iter().map(|(on, (next, _))| (on, next));
-            if risk != GrowthRisk::None {
-                grown.push(GrownTopic {
-                    name,
-                    positions: positions.collect(),
-                    from,
-                    to: count,
-                    risk,
-                });
+            let mark = mark.unwrap_or(CopyMark::new(None, from));
+            let growth = TopicGrowth { from, to };
+            if from < to && growth.changes_tasks(policy, &mark) {
+                grown.push(GrownTopic { name, growth, mark });
             }
         }
         Ok(grown)
     }
 
-    /// Gives the copier the next limit for a topic, or adds to `report` why not.
+    /// Tells the copier how to place the records of a topic, or adds to `report` why not.
     fn advance(
         &mut self,
         topic: &GrownTopic,
         report: &mut RepartitionReport,
     ) -> Result<(), RepartitionError> {
         let name = &topic.name;
-        let request = self.request;
-        let layout = Layout {
-            partitioner: request.partitioner,
-            partitions: topic.to,
-            source: topic.to,
-        };
-        let scanner = self.scanners.entry(name.clone());
-        let scanner = scanner.or_insert_with(|| SourceScanner::new(request));
-        let first = |on| topic.positions.get(&on).copied();
-        let source = (name, &self.tasks.pipeline().policy.order.key);
-        let scanned = scanner.scan(&self.copier, source, (layout, topic.from), first, |_, _| {
-            false
-        })?;
-        let mut waits = Vec::from_iter(scanner.producers_wait(name));
-        if !request.accept_misplaced {
-            let refusals = scanned.refusals(name, &self.tasks.pipeline().policy);
-            report.refusals.extend(refusals);
+        let now = (self.request.clocks)().mono;
+        report
+            .waits
+            .push(format!("the copier, to continue with `{name}`"));
+        if self
+            .asked_at
+            .get(name)
+            .is_some_and(|at| now.since(*at) < ASK_AGAIN_AFTER)
+        {
+            return Ok(());
         }
         if !self.tasks.has_workers() {
             report.refusals.push(format!(
                 "`{name}` has grown, and no copier runs\nhint: start the workers, and run this command again"
             ));
         }
-        if topic.risk == GrowthRisk::Tasks {
-            waits.extend(self.unfinished_copies(name)?);
-            if waits.is_empty() && !request.accept_misplaced {
-                report.refusals.extend(self.keys_with_state(name));
+        let partitioner = self.partitioner(topic)?;
+        let changes_tasks = partitioner == Some(Partitioner::Custom);
+        if partitioner.is_none() {
+            report.refusals.push(format!(
+                "this partitioner would not have put the keys of `{name}` where they are\n\
+                 hint: pass the partitioner that the producers use, or `--partitioner custom`"
+            ));
+        } else if changes_tasks {
+            let waits = self.unfinished_copies(name)?;
+            if !waits.is_empty() {
+                report.waits.extend(waits);
+                return Ok(());
+            }
+            if !self.request.accept_misplaced {
+                report.refusals.extend(self.keys_with_state(name)?);
             }
         }
-        let stranded = list_counts(name, scanned.backlog.stranded());
-        let limits = scanned.backlog.limits().into_values();
-        let limit = CopyLimit {
-            topic: name.clone(),
-            partitions: topic.to.get().try_into()?,
-            until: stranded.is_some().then(|| limits.collect()),
-        };
-        // A copier that moves is still working towards its last limit.
-        let previous = self.positions.insert(name.clone(), topic.positions.clone());
-        let is_ready = waits.is_empty() && previous.as_ref() == Some(&topic.positions);
-        report.waits.append(&mut waits);
-        report.waits.push(match stranded {
-            Some(counts) => format!("keys that have moved still have uncopied records: {counts}"),
-            None => format!("the copier, to continue with `{name}`"),
-        });
-        if !is_ready || request.dry_run || !report.refusals.is_empty() {
+        if self.request.dry_run || !report.refusals.is_empty() {
             return Ok(());
         }
-        if topic.risk == GrowthRisk::Tasks && self.tasks.pipeline().policy.order.uses_offsets() {
+        if changes_tasks && self.tasks.pipeline().policy.order.uses_offsets() {
             report.refusals.extend(self.raise_bases()?);
         }
         if report.refusals.is_empty() {
-            let refused = self
-                .tasks
-                .ask(vec![(copier::TASK, Command::CopyUntil(limit))])?;
+            let command = Command::CopyUntil(CopyLimit {
+                topic: name.clone(),
+                partitions: topic.growth.to.get().try_into()?,
+                until: None,
+                partitioner,
+            });
+            let refused = self.tasks.ask(vec![(copier::TASK, command)])?;
             report.refusals.extend(refused.into_values());
-            self.positions.remove(name);
+            self.asked_at
+                .insert(name.clone(), (self.request.clocks)().mono);
         }
         Ok(())
+    }
+
+    /// `None` if the topic's last records contradict the request.
+    fn partitioner(&self, topic: &GrownTopic) -> Result<Option<Partitioner>, RepartitionError> {
+        let Some(mut fit) = topic.growth.fit(&topic.mark) else {
+            return Ok(Some(Partitioner::Custom));
+        };
+        let mut ranges = self.copier.ranges(&topic.name)?;
+        for range in &mut ranges {
+            range.from = PartitionerFit::sample(&(range.from..range.to)).start;
+        }
+        let order = &self.tasks.pipeline().policy.order.key;
+        self.copier.read_all(&ranges, |on, record| {
+            fit.inspect(order, on, record.key.as_deref());
+        })?;
+        Ok(match fit.partitioner().or(self.request.partitioner) {
+            _ if fit.has_unplaced() => Some(Partitioner::Custom),
+            Some(named) if !fit.contradicts(named) => Some(named),
+            Some(_) | None => self.request.accept_misplaced.then_some(Partitioner::Custom),
+        })
     }
 
     /// The next records of a key go to another task, so its earlier ones must have ended.
@@ -211,7 +216,7 @@ impl Continuation<'_> {
         let removed = self.lanes.removed_tiers()?.into_iter();
         for (lane, topic) in lanes.chain(removed.map(|tier| (tier.label, tier.topic.name))) {
             let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
-            backlog::each_waiting(&self.lanes, &lane, &topic, |task, record| {
+            logs::each_waiting(&self.lanes, &lane, &topic, |task, record| {
                 if input::topic_in(&record.headers) == Some(source.as_str()) {
                     *counts.entry(task).or_default() += 1;
                 }
@@ -221,26 +226,23 @@ impl Continuation<'_> {
         Ok(waits)
     }
 
-    fn keys_with_state(&self, topic: &TopicName) -> Option<String> {
+    fn keys_with_state(&self, topic: &TopicName) -> Result<Option<String>, RepartitionError> {
         let policy = &self.tasks.pipeline().policy;
         let placement = Some(self.sources.placement);
-        let state = self.tasks.state();
-        let all = state.plan_moves(
-            &policy.order,
-            self.task_layout(),
-            placement,
-            BTreeMap::new(),
-        );
-        let of_topic = all.filter_map(|moved| {
-            let (of, key) = source_key::split(moved.key)?;
-            (of == topic.as_str()).then_some(key)
-        });
-        let keys = Vec::from_iter(of_topic);
-        (!keys.is_empty()).then(|| format!(
-            "the records of `{topic}` are placed by source partition, so the state of its keys cannot follow them: {}\n\
+        let homes = Homes::new(self.task_layout());
+        let mut keys = Vec::new();
+        self.tasks.each_slice(|state| {
+            for of_key in state.plan_moves(&policy.order, &homes, placement, &|_| None) {
+                let own = source_key::split(of_key.key).filter(|(of, _)| *of == topic.as_str());
+                keys.extend(own.map(|(_, key)| key.to_vec()));
+            }
+            Ok(())
+        })?;
+        Ok((!keys.is_empty()).then(|| format!(
+            "without the partitioner of `{topic}`, the state of its keys cannot follow them: {}\n\
              hint: pass `--accept-misplaced`; the guard then accepts the first version that it sees of a key that has moved",
             list_keys(&keys, policy)
-        ))
+        )))
     }
 
     /// Puts the later versions of every task above the earlier ones of all. Returns a refusal.
@@ -253,22 +255,21 @@ impl Continuation<'_> {
         let refusal = match self.tasks.close(&mut self.progress)? {
             Closure::Closed => tenants::wait(self.tasks.state(), self.tasks.pipeline()),
             Closure::Refused(reason) => Some(reason),
+            Closure::Cancelled => Some("cancelled\nhint: run this command again".to_owned()),
         };
-        match refusal {
-            Some(_) => self.tasks.reopen()?,
-            None => self
-                .tasks
-                .start(Vec::new(), self.task_layout(), |_| Reads::All)?,
+        if refusal.is_some() {
+            self.tasks.reopen()?;
+        } else {
+            let policy = &self.tasks.pipeline().policy;
+            let now = (self.request.clocks)().wall;
+            let opening = opening_entries(self.tasks.state(), policy, self.task_layout(), now);
+            self.tasks.start(opening)?;
         }
         Ok(refusal)
     }
 
     fn task_layout(&self) -> Layout {
         let tasks = NonZeroU32::new(self.tasks.started()).unwrap_or(self.sources.partitions);
-        Layout {
-            partitioner: Partitioner::Java,
-            partitions: tasks,
-            source: tasks,
-        }
+        Layout::new(Partitioner::Java, tasks)
     }
 }

@@ -25,9 +25,7 @@ pub(super) fn wait(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<Stri
         return None;
     }
     let name = &pipeline.name;
-    let are_tenants =
-        pipeline.policy.sources.is_none() && tenants.keys().any(|name| !name.as_str().is_empty());
-    if pipeline.policy.tenants.is_none() && !are_tenants {
+    if pipeline.policy.tenants.is_none() {
         return Some(format!(
             "pipeline `{name}` has deferred records\n\
              hint: run the workers until none is deferred; `redrive lag {name}` shows what they wait \

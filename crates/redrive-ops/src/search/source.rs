@@ -14,7 +14,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::error::DlqError;
 use crate::ranges;
 use crate::sources::{CopierOffsets, SourceTopics};
-use redrive_core::config::sources::Sources;
+use redrive_core::config::sources::{Placement, Sources};
 use redrive_core::record::content_id::is_content_id;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Origin, Partition, TopicName};
@@ -165,8 +165,9 @@ impl Search<'_> {
         let tasks = u32::try_from(ranges.len()).ok().and_then(NonZeroU32::new);
         let key = original.record.key.as_deref();
         let task = tasks.map(|tasks| copier::place(sources.placement, origin, key, tasks));
-        // A failure goes to the task that has returned its record.
-        let is_anywhere = client.pipeline.policy.consumer.is_some();
+        // A failure goes to the task that has returned its record, and placement by source partition
+        // depends on how the topic has grown.
+        let is_anywhere = sources.placement != Placement::Key;
         ranges.retain(|range| is_anywhere || Some(range.partition) == task);
         let ranges = client.logs.since(ranges, |_| original.case.born)?;
         Ok(client.logs.read(&ranges, |task, record| {

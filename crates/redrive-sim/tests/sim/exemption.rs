@@ -53,7 +53,7 @@ exemptions! {
     RejectedOutput: Limit(4),
         "If the broker rejects an output under a guard, the records of its key that depended on it are evaluated again, after later ones.";
     GrowthBeforeFirstCopy: Limit(4),
-        "With `sources`, a key loses its order if it leaves a partition that the copier has not seen yet.";
+        "With `sources`, a key can lose its order if its topic has grown before the copier first reads it.";
     UnorderedReturn: Limit(4),
         "Returns to your own consumer have no order, also after a failover.";
     TornAndMissed: Limit(4),
@@ -178,8 +178,6 @@ exemptions! {
         "The second phase lacks the cases of the first, but a stored return can name one.";
     ContinuedOrigin: Unknown,
         "A consumer's failure has the origin of its history, which only the check `history` knows.";
-    KeyMovedToOldPartition: Unknown,
-        "The simulated copier does not wait for `topics grow` when keys move between old partitions. Unit and broker tests run that wait.";
     DeploymentChanged: Unknown,
         "The models know one order setting, one task for each key and whole transactions. Any other run is judged by the handler's rows and the outputs.";
     RewindWithoutGuard: Unknown,

@@ -17,19 +17,22 @@ use crate::record::class::UnknownWord;
 use crate::record::position::{Offset, OffsetRange, TopicName};
 use crate::redact::{Redaction, Redactor, masks_tenants, masks_versions, shown_version};
 use crate::state::guard::Version;
+use crate::state::repartition::Partitioner;
 use crate::time::{Timestamp, format_duration};
 
 /// Notes are truncated to this many bytes.
 const LONGEST_NOTE: usize = 512;
 
-/// How far `topics grow` lets the copier read a topic.
+/// Lets the copier continue with a topic whose partitioner it cannot infer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyLimit {
     pub topic: TopicName,
     /// The partition count that the limit is meant for.
     pub partitions: usize,
-    /// By partition. `None` once no record is left in the old partition of its key.
+    /// Only `topics grow` of 0.5.0 sets it, in requests before its last one. The copier ignores those.
     pub until: Option<Vec<Offset>>,
+    /// Unless it is a known one, all keys of the topic go to one task.
+    pub partitioner: Option<Partitioner>,
 }
 
 /// The stored names of the commands. [`Change::word`] has those for cases.
@@ -181,7 +184,12 @@ impl Command {
                 let until = limit.until.as_ref();
                 let until =
                     until.map(|offsets| Vec::from_iter(offsets.iter().map(|offset| offset.0)));
-                json!({ "topic": limit.topic.as_str(), "partitions": limit.partitions, "until": until })
+                json!({
+                    "topic": limit.topic.as_str(),
+                    "partitions": limit.partitions,
+                    "until": until,
+                    "partitioner": limit.partitioner.map(Partitioner::name),
+                })
             }
             Self::PauseTenant(tenant) | Self::ResumeTenant(tenant) => {
                 json!({ "tenant": tenant.as_str() })
@@ -283,6 +291,13 @@ impl Command {
                 until: read_until(arguments).map_err(bad)?,
                 topic: TopicName::new(&sanitize(text("topic")?, LONGEST_NAME)),
                 partitions: number("partitions")?.try_into().unwrap_or(usize::MAX),
+                partitioner: text("partitioner")
+                    .ok()
+                    .map(|name| {
+                        Partitioner::named(name)
+                            .ok_or_else(|| bad("unknown `partitioner`".to_owned()))
+                    })
+                    .transpose()?,
             })),
             name::PAUSE => Ok(Self::Pause),
             name::RESUME => Ok(Self::Resume),

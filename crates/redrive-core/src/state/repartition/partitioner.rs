@@ -31,6 +31,12 @@ impl Partitioner {
         }
     }
 
+    /// The inverse of [`Self::name`].
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let mut all = Self::KNOWN.into_iter().chain([Self::Custom]);
+        all.find(|partitioner| partitioner.name() == name)
+    }
+
     /// Its number in stored entries.
     pub(super) const fn code(self) -> u8 {
         match self {

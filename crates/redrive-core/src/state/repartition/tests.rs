@@ -13,7 +13,6 @@ const THREE: NonZeroU32 = NonZeroU32::new(3).unwrap();
 const LAYOUT: Layout = Layout {
     partitioner: Partitioner::Librdkafka,
     partitions: THREE,
-    source: THREE,
 };
 
 fn put(on: i32, key: Bytes, value: Option<Bytes>) -> Put {

@@ -1,124 +1,76 @@
-//! Decides whether a source topic that has grown can be copied without reordering a key.
+//! Keeps each key in its task when a topic that is placed by source partition grows.
 //!
-//! The old partitions are copied up to their ends before the new ones. That is enough if keys move only
-//! to new partitions. Otherwise the topic waits, unless its uncopied records show that no order is at
-//! stake, or `topics grow` has found the order.
+//! With a multiple of the first partition count, a record's partition shows the first partition of its
+//! key. With any other count, the copier needs the producers' partitioner to compute that.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::ops::Range;
 
-use xxhash_rust::xxh3::xxh3_64;
-
-use super::{Plan, Trouble};
+use super::{CopyMark, PartitionerFit, Plan, Trouble};
 use crate::config::policy::{OrderKey, Policy};
 use crate::config::sources::Placement;
 use crate::operator::control::CopyLimit;
-use crate::record::position::{Offset, Partition};
+use crate::state::repartition::Partitioner;
 
-/// The most offsets that the copier reads to find that it needs no command. All topics wait meanwhile.
-const MOST_INSPECTED: u64 = 50_000;
-
-/// What a new partition count of a source topic does to a pipeline's order.
+/// A source topic has partitions that the copier has no offsets for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GrowthRisk {
-    None,
-    /// Keys move between old partitions.
-    Order,
-    /// Keys also move to other tasks, away from their retries and their state.
-    Tasks,
+pub struct TopicGrowth {
+    pub from: NonZeroU32,
+    pub to: NonZeroU32,
 }
 
-impl GrowthRisk {
-    /// `first` is the topic's partition count when it was first copied.
-    pub fn of(policy: &Policy, first: NonZeroU32, from: usize, to: usize) -> Self {
-        let orders_keys = policy.order.keeps_state() && policy.order.key != OrderKey::Partition;
-        if !orders_keys || to <= from {
-            return Self::None;
-        }
+impl TopicGrowth {
+    /// Whether keys would move to other tasks, away from their retries and their state.
+    pub fn changes_tasks(self, policy: &Policy, mark: &CopyMark) -> bool {
         let placement = policy.sources.as_ref().map(|sources| sources.placement);
-        let first = usize::try_from(first.get()).unwrap_or(usize::MAX);
-        let keeps_tasks = from.is_multiple_of(first) && to.is_multiple_of(first);
-        match placement {
-            None | Some(Placement::Failure) => Self::None,
-            Some(Placement::SourcePartition) if !keeps_tasks => Self::Tasks,
-            Some(Placement::Key | Placement::SourcePartition) if to.is_multiple_of(from) => {
-                Self::None
-            }
-            Some(Placement::Key | Placement::SourcePartition) => Self::Order,
-        }
+        policy.order.keeps_state()
+            && policy.order.key != OrderKey::Partition
+            && placement == Some(Placement::SourcePartition)
+            && mark.partitioner.is_none()
+            && !(self.from.get().is_multiple_of(mark.first_count.get())
+                && self.to.get().is_multiple_of(mark.first_count.get()))
     }
-}
 
-/// Finds a key that has records in two partitions.
-#[derive(Debug, Default)]
-pub struct KeyPartitions {
-    by_hash: BTreeMap<u64, Partition>,
-    is_split: bool,
-}
-
-impl KeyPartitions {
-    pub fn add(&mut self, on: Partition, key: Option<&[u8]>) {
-        if let Some(key) = key {
-            self.is_split |= *self.by_hash.entry(xxh3_64(key)).or_insert(on) != on;
-        }
+    /// A fit to fill with the topic's last records. `None` if no partitioner can find the tasks of the
+    /// keys, because they have changed tasks at an earlier growth.
+    pub fn fit(self, mark: &CopyMark) -> Option<PartitionerFit> {
+        let has_kept_tasks = self.from.get().is_multiple_of(mark.first_count.get());
+        has_kept_tasks.then(|| PartitionerFit::new(mark.first_count, self.to))
     }
 }
 
 impl Plan {
-    /// Limits the plan of a topic that has grown to what keeps the order of its keys. `inspect` reads
-    /// the keys in these ranges of the old partitions, and returns `None` if it cannot.
+    /// Chooses how the records of a topic that has grown are placed. `inspect` adds the topic's last
+    /// records to a fit, and returns `None` if it cannot read them.
     ///
     /// # Errors
     ///
-    /// Nothing may be copied before `topics grow` sets a limit, or a higher one.
-    pub fn in_key_order(
+    /// The partitioner is unknown, and `topics grow` has not sent its `decision`.
+    pub fn keeping_tasks(
         mut self,
         policy: &Policy,
-        limit: Option<&CopyLimit>,
-        inspect: impl FnOnce(&[(Partition, Range<Offset>)]) -> Option<KeyPartitions>,
+        decision: Option<&CopyLimit>,
+        inspect: impl FnOnce(PartitionerFit) -> Option<PartitionerFit>,
     ) -> Result<Self, Trouble> {
-        let Some((from, to)) = self.grown_from.zip(self.grown_to) else {
+        let growth = self.growth;
+        let Some(growth) = growth.filter(|growth| growth.changes_tasks(policy, &self.mark)) else {
             return Ok(self);
         };
-        let risk = GrowthRisk::of(policy, self.first_count, from, to);
-        let limit = limit.filter(|limit| limit.partitions == to);
-        if risk == GrowthRisk::None || limit.is_some_and(|limit| limit.until.is_none()) {
-            return Ok(self);
-        }
-        let cursors = (0..).map(Partition).zip(&self.cursors).take(from);
-        let uncopied = cursors.filter_map(|(on, cursor)| Some((on, cursor.next..cursor.until?)));
-        let uncopied = Vec::from_iter(uncopied.filter(|(_, range)| !range.is_empty()));
-        let offsets: u64 = uncopied
-            .iter()
-            .map(|(_, range)| range.end.since(range.start))
-            .sum();
-        let has_no_split_key = || {
-            uncopied.len() < 2
-                || offsets <= MOST_INSPECTED
-                    && inspect(&uncopied).is_some_and(|keys| !keys.is_split)
+        let decision = decision
+            .filter(|limit| limit.partitions == self.cursors.len() && limit.until.is_none());
+        let partitioner = match decision {
+            Some(decision) => decision.partitioner.or(Some(Partitioner::Custom)),
+            None => growth
+                .fit(&self.mark)
+                .and_then(inspect)
+                .and_then(|fit| fit.partitioner()),
         };
-        if risk == GrowthRisk::Order && has_no_split_key() {
-            return Ok(self);
+        match partitioner.ok_or(Trouble::Grown(growth))? {
+            // Only one task can keep the order of keys whose partitions are unknown.
+            Partitioner::Custom => self.mark.first_count = NonZeroU32::MIN,
+            known @ (Partitioner::Java | Partitioner::Librdkafka | Partitioner::Fnv1a) => {
+                self.mark.partitioner = Some(known);
+            }
         }
-        let until = limit
-            .and_then(|limit| limit.until.as_deref())
-            .unwrap_or_default();
-        // Without offsets for the new partitions, the next plan finds the growth again.
-        self.cursors.truncate(from);
-        let mut until = until.iter();
-        for cursor in &mut self.cursors {
-            cursor.until = Some(
-                until
-                    .next()
-                    .map_or(cursor.next, |until| cursor.next.max(*until)),
-            );
-        }
-        if self.cursors.iter().all(super::Cursor::waits) {
-            return Err(Trouble::Grown { from, to });
-        }
-        self.is_partial = true;
-        self.grown_to = None;
         Ok(self)
     }
 }
@@ -130,26 +82,29 @@ mod tests {
     use super::*;
     use crate::config::policy::{OrderMode, fixture};
     use crate::config::sources::{Sources, TopicList};
-    use crate::record::position::TopicName;
+    use crate::record::position::{Offset, Partition, TopicName};
     use crate::worker::copier::{Beginning, PartitionFacts, StoredOffset};
 
-    fn policy(placement: Placement) -> Policy {
+    const TWO: NonZeroU32 = NonZeroU32::new(2).unwrap();
+    const THREE: NonZeroU32 = NonZeroU32::new(3).unwrap();
+    const WAITS: Result<CopyMark, Trouble> = Err(Trouble::Grown(TopicGrowth {
+        from: TWO,
+        to: THREE,
+    }));
+
+    /// The stored mark of a topic that has grown from 2 partitions, and whose last records have `keys`.
+    fn mark(
+        placement: Placement,
+        partitions: usize,
+        decision: Option<Partitioner>,
+        keys: &[(Partition, String)],
+    ) -> Result<CopyMark, Trouble> {
         let mut policy = fixture::policy(&[5]);
         policy.order.mode = OrderMode::Key;
         policy.sources = Some(Arc::new(Sources {
             placement,
             ..Sources::new(TopicList::default(), "sources")
         }));
-        policy
-    }
-
-    /// The limits for a topic whose two old partitions have each copied 5 of 10 records.
-    fn limits(
-        policy: &Policy,
-        partitions: usize,
-        until: Option<Option<Vec<Offset>>>,
-        is_split: bool,
-    ) -> Result<Vec<i64>, Trouble> {
         let topic = TopicName::new("orders");
         let facts = (0..partitions).map(|number| PartitionFacts {
             stored: (number < 2).then(|| StoredOffset {
@@ -160,40 +115,60 @@ mod tests {
             start: None,
         });
         let plan = Plan::new(&topic, None, Beginning::New, &Vec::from_iter(facts))?;
-        let limit = until.map(|until| CopyLimit {
+        let decision = decision.map(|partitioner| CopyLimit {
             topic,
             partitions,
-            until,
+            until: None,
+            partitioner: Some(partitioner),
         });
-        let keys = KeyPartitions {
-            is_split,
-            ..KeyPartitions::default()
-        };
-        let plan = plan.in_key_order(policy, limit.as_ref(), |_| Some(keys))?;
-        Ok(Vec::from_iter(
-            plan.cursors.iter().map(|cursor| cursor.until.unwrap().0),
-        ))
+        let plan = plan.keeping_tasks(&policy, decision.as_ref(), |mut fit| {
+            for (on, key) in keys {
+                fit.inspect(&policy.order.key, *on, Some(key.as_bytes()));
+            }
+            Some(fit)
+        })?;
+        Ok(CopyMark::read(&plan.mark.to_string()).unwrap())
     }
 
-    const WAITS: Result<Vec<i64>, Trouble> = Err(Trouble::Grown { from: 2, to: 3 });
-
-    #[test]
-    fn only_a_key_in_two_old_partitions_makes_an_ordered_topic_wait() {
-        let mut policy = policy(Placement::Key);
-        assert_eq!(limits(&policy, 3, None, true), WAITS);
-        assert_eq!(limits(&policy, 3, None, false), Ok(vec![10, 10, 0]));
-        assert_eq!(limits(&policy, 4, None, true), Ok(vec![10, 10, 0, 0]));
-        policy.order.mode = OrderMode::None;
-        assert_eq!(limits(&policy, 3, None, true), Ok(vec![10, 10, 0]));
+    fn keys(partitioner: Partitioner, count: usize) -> Vec<(Partition, String)> {
+        let keys = (0..count).map(|number| format!("key-{number}"));
+        Vec::from_iter(keys.map(|key| (partitioner.place(key.as_bytes(), THREE).unwrap(), key)))
     }
 
     #[test]
-    fn a_topic_whose_keys_change_tasks_is_copied_only_as_far_as_the_command_allows() {
-        let policy = policy(Placement::SourcePartition);
-        let until = |offsets: [i64; 2]| Some(Some(offsets.map(Offset).to_vec()));
-        assert_eq!(limits(&policy, 3, None, false), WAITS);
-        assert_eq!(limits(&policy, 3, until([7, 3]), false), Ok(vec![7, 5]));
-        assert_eq!(limits(&policy, 3, until([5, 3]), false), WAITS);
-        assert_eq!(limits(&policy, 3, Some(None), false), Ok(vec![10, 10, 0]));
+    fn placement_by_key_and_a_multiple_need_no_partitioner() {
+        for (placement, partitions) in [(Placement::Key, 3), (Placement::SourcePartition, 4)] {
+            let mark = mark(placement, partitions, None, &[]).unwrap();
+            assert_eq!((mark.first_count, mark.partitioner), (TWO, None));
+        }
+    }
+
+    #[test]
+    fn an_inferred_partitioner_keeps_every_key_in_its_task() {
+        for partitioner in Partitioner::KNOWN {
+            let keys = keys(partitioner, 50);
+            let mark = mark(Placement::SourcePartition, 3, None, &keys).unwrap();
+            for (on, key) in &keys {
+                let first = mark.first_partition(*on, Some(key.as_bytes()));
+                assert_eq!(Some(first), partitioner.place(key.as_bytes(), TWO));
+            }
+        }
+    }
+
+    #[test]
+    fn few_keys_or_an_unknown_partitioner_wait_for_the_command() {
+        let mark = |decision, keys: &[_]| mark(Placement::SourcePartition, 3, decision, keys);
+        let few = keys(Partitioner::Java, 5);
+        assert_eq!(mark(None, &few), WAITS);
+        let named = mark(Some(Partitioner::Java), &few).unwrap();
+        assert_eq!(named.partitioner, Some(Partitioner::Java));
+
+        let custom = Vec::from_iter((0..50).map(|key| (Partition(key % 3), key.to_string())));
+        assert_eq!(mark(None, &custom), WAITS);
+        let in_one_task = mark(Some(Partitioner::Custom), &custom).unwrap();
+        for (on, key) in &custom {
+            let first = in_one_task.first_partition(*on, Some(key.as_bytes()));
+            assert_eq!(first, Partition(0));
+        }
     }
 }

@@ -3,35 +3,56 @@
 use std::fmt;
 use std::num::NonZeroU32;
 
-use crate::record::position::{Offset, Partition, TopicId};
+use crate::record::position::{Partition, TopicId};
 use crate::state::field;
+use crate::state::repartition::Partitioner;
 
-/// Text form: `copy1 of=3 id=<32 hex digits> until=17`. Unknown words are ignored.
+/// Text form: `copy1 of=3 id=<32 hex digits> by=java merge=3`. Unknown words are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyMark {
     /// The topic that the offset belongs to. An offset of another id is ignored.
     pub topic: Option<TopicId>,
-    /// The topic's partition count when it was first copied.
+    /// The topic's partition count when it was first copied. It is 1 if all its keys share a task.
     pub first_count: NonZeroU32,
-    /// After a growth, no partition passes this offset until all have reached theirs.
-    pub until: Option<Offset>,
+    /// That of the topic's producers, once it has grown to no multiple of `first_count`.
+    pub partitioner: Option<Partitioner>,
+    /// The partition count before a growth, while the partitions are merged.
+    pub merged_from: Option<NonZeroU32>,
 }
 
 impl CopyMark {
+    /// The mark of a topic that has not grown.
+    pub const fn new(topic: Option<TopicId>, first_count: NonZeroU32) -> Self {
+        Self {
+            topic,
+            first_count,
+            partitioner: None,
+            merged_from: None,
+        }
+    }
+
     /// Returns `None` for metadata that another client wrote.
     pub fn read(metadata: &str) -> Option<Self> {
         let words = metadata.strip_prefix("copy1 ")?;
+        let first_count = field(words, "of=")?.parse().ok()?;
+        let merged_from = field(words, "merge=").and_then(|count| count.parse().ok());
         Some(Self {
             topic: field(words, "id=").and_then(|id| id.parse().ok()),
-            first_count: field(words, "of=")?.parse().ok()?,
-            until: field(words, "until=").and_then(|until| until.parse().ok().map(Offset)),
+            first_count,
+            partitioner: field(words, "by=").and_then(Partitioner::named),
+            // Up to 0.5.0, `until` marks a growth that is not complete.
+            merged_from: merged_from.or_else(|| field(words, "until=").and(Some(first_count))),
         })
     }
 
-    /// The partition that had this partition's keys before the topic grew to a multiple of
-    /// `first_count`. Placement by source partition uses it.
-    pub fn first_partition(partition: Partition, first_count: NonZeroU32) -> Partition {
-        Partition((partition.0.cast_unsigned() % first_count).cast_signed())
+    /// The partition that a record would have had before its topic grew. Placement by source partition
+    /// uses it.
+    pub fn first_partition(&self, partition: Partition, key: Option<&[u8]>) -> Partition {
+        let known = self.partitioner.zip(key);
+        let by_key = known.and_then(|(partitioner, key)| partitioner.place(key, self.first_count));
+        by_key.unwrap_or(Partition(
+            (partition.0.cast_unsigned() % self.first_count).cast_signed(),
+        ))
     }
 }
 
@@ -41,7 +62,10 @@ impl fmt::Display for CopyMark {
         if let Some(id) = self.topic {
             write!(f, " id={id}")?;
         }
-        self.until
-            .map_or(Ok(()), |until| write!(f, " until={until}"))
+        if let Some(partitioner) = self.partitioner {
+            write!(f, " by={}", partitioner.name())?;
+        }
+        self.merged_from
+            .map_or(Ok(()), |count| write!(f, " merge={count}"))
     }
 }

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::ops::Range;
 
-use super::{Beginning, CopyMark};
+use super::{Beginning, CopyMark, TopicGrowth};
 use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use crate::state::commit_mark::{CommitMark, ResumeState};
 use crate::state::finished::FinishedField;
@@ -89,10 +89,13 @@ pub enum Trouble {
     )]
     SizeLimit { topic: usize, input: usize },
     #[error(
-        "the topic has grown from {from} to {to} partitions, and the order of the keys that have moved \
-         is not known\nhint: run `redrive topics grow` with the `--partitioner` of its producers"
+        "the topic has grown from {} to {} partitions, and its records do not show the partitioner, \
+         which is needed to keep each key in its task\nhint: run `redrive topics grow` with the \
+         `--partitioner` of its producers, or with `--partitioner custom`",
+        .0.from,
+        .0.to
     )]
-    Grown { from: usize, to: usize },
+    Grown(TopicGrowth),
     #[error(
         "the consumer's group reads this topic, so its records are no failures\nhint: add it to \
          `exclude-sources`; if it does have failures, list it by name in `sources`"
@@ -115,7 +118,7 @@ impl Trouble {
             Self::Forbidden => "forbidden",
             Self::Offline => "offline",
             Self::OffsetsGone | Self::PastEnd(_) => "offsets",
-            Self::Grown { .. } => "grown",
+            Self::Grown(_) => "grown",
             Self::GroupActive(_)
             | Self::GroupUnfinished(..)
             | Self::GroupRetries(..)
@@ -207,8 +210,6 @@ pub fn group_start<'a>(
 #[derive(Clone, Debug)]
 pub(super) struct Cursor {
     pub(super) next: Offset,
-    /// See [`CopyMark::until`].
-    pub(super) until: Option<Offset>,
     pub(super) is_uncommitted: bool,
     pub(super) is_open: bool,
     /// A fetched record may have been discarded, so none is accepted until the fetch starts again.
@@ -216,19 +217,13 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    const fn at(next: Offset, until: Option<Offset>, is_uncommitted: bool) -> Self {
+    const fn at(next: Offset, is_uncommitted: bool) -> Self {
         Self {
             next,
-            until,
             is_uncommitted,
             is_open: false,
             is_interrupted: false,
         }
-    }
-
-    /// Whether it waits for the other partitions of a topic that has grown.
-    pub(super) fn waits(&self) -> bool {
-        self.until.is_some_and(|until| self.next >= until)
     }
 }
 
@@ -236,19 +231,13 @@ impl Cursor {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub topic: TopicName,
-    /// See [`CopyMark::first_count`].
-    pub first_count: NonZeroU32,
     /// The offsets that were deleted before they were copied.
     pub lost: Vec<(Partition, Range<Offset>)>,
     /// The offsets that a tool has set after the topic may have been copied. Nothing shows whether they
     /// skip records.
     pub reset: Vec<(Partition, Offset)>,
-    /// The new partition count, if the topic has grown.
-    pub grown_to: Option<usize>,
-    pub(super) grown_from: Option<usize>,
-    /// The old partitions of a grown topic are copied up to limits, and then it is planned again.
-    pub(super) is_partial: bool,
-    pub(super) id: Option<TopicId>,
+    pub growth: Option<TopicGrowth>,
+    pub(super) mark: CopyMark,
     pub(super) cursors: Vec<Cursor>,
 }
 
@@ -266,7 +255,7 @@ impl Plan {
             let mark = mark(facts);
             mark.as_ref()
                 .is_none_or(is_current)
-                .then(|| Cursor::at(next, mark.and_then(|mark| mark.until), mark.is_none()))
+                .then(|| Cursor::at(next, mark.is_none()))
         };
         let stored: Vec<_> = facts.iter().map(stored).collect();
         let known = stored
@@ -274,25 +263,16 @@ impl Plan {
             .rposition(Option::is_some)
             .map(|last| last + 1);
         let is_untouched = facts.iter().all(|facts| facts.stored.is_none());
-        let is_growing = stored.iter().flatten().any(|cursor| cursor.until.is_some());
-        let is_online = facts.iter().all(|facts| facts.log.is_some());
-        // New partitions wait until the ends of all old ones can be stored.
-        let count = if is_growing || !is_online {
-            known.unwrap_or(facts.len())
-        } else {
-            facts.len()
-        };
-        let grown_to = known.is_some_and(|known| known < count).then_some(count);
-        let first_count = facts
-            .iter()
-            .filter_map(mark)
-            .find(is_current)
-            .map(|mark| mark.first_count)
-            .or_else(|| NonZeroU32::new(u32::try_from(known.unwrap_or(count)).ok()?));
+        let count_of = |count| u32::try_from(count).ok().and_then(NonZeroU32::new);
+        let to = count_of(facts.len()).ok_or(Trouble::Missing)?;
+        let from = known.and_then(count_of).unwrap_or(to);
+        let growth = (from < to).then_some(TopicGrowth { from, to });
+        let stored_mark = facts.iter().filter_map(mark).find(is_current);
+        let stored_mark = stored_mark.unwrap_or(CopyMark::new(id, from));
         let mut cursors = Vec::new();
         let mut lost = Vec::new();
         let partitions = (0..).map(Partition).zip(facts.iter().zip(stored));
-        for (index, (partition, (facts, stored))) in partitions.take(count).enumerate() {
+        for (partition, (facts, stored)) in partitions {
             let was_past_end = stored.is_some() && facts.was_past_end();
             let mut cursor = match (stored, &facts.log) {
                 (Some(cursor), _) => cursor,
@@ -305,7 +285,7 @@ impl Plan {
                     }
                     let follows_start = is_untouched && beginning == Beginning::Start;
                     let start = if follows_start { facts.start } else { None };
-                    Cursor::at(start.unwrap_or(log.start), None, true)
+                    Cursor::at(start.unwrap_or(log.start), true)
                 }
             };
             if was_past_end || facts.log.as_ref().is_some_and(|log| cursor.next > log.end) {
@@ -318,33 +298,22 @@ impl Plan {
             if let Some(log) = &facts.log {
                 if cursor.next < log.start {
                     lost.push((partition, cursor.next..log.start));
-                    cursor = Cursor::at(log.start, cursor.until, true);
-                }
-                if grown_to.is_some() {
-                    let is_old = known.is_some_and(|known| index < known);
-                    let until = if is_old { log.end } else { cursor.next };
-                    cursor = Cursor::at(cursor.next, Some(until), true);
+                    cursor = Cursor::at(log.start, true);
                 }
             }
+            cursor.is_uncommitted |= growth.is_some();
             cursors.push(cursor);
-        }
-        if cursors
-            .iter()
-            .all(|cursor| cursor.until.is_none() || cursor.waits())
-        {
-            for cursor in &mut cursors {
-                cursor.is_uncommitted |= cursor.until.take().is_some();
-            }
         }
         Ok(Self {
             topic: topic.clone(),
-            first_count: first_count.ok_or(Trouble::Missing)?,
             lost,
             reset: Vec::new(),
-            grown_to,
-            grown_from: if grown_to.is_some() { known } else { None },
-            is_partial: false,
-            id,
+            growth,
+            mark: CopyMark {
+                topic: id,
+                merged_from: stored_mark.merged_from.or(growth.map(|growth| growth.from)),
+                ..stored_mark
+            },
             cursors,
         })
     }

@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::sources::{TopicList, TopicPattern};
 use crate::state::deferred::BackloggedTopics;
+use crate::time::Timestamp;
 
 type Place = (TopicName, Partition);
 
@@ -27,6 +28,18 @@ struct World {
 
 fn name(text: &str) -> TopicName {
     TopicName::new(text)
+}
+
+const fn without_timestamp(offset: Offset) -> Record {
+    Record {
+        offset,
+        timestamp: Timestamp::from_millis(-1),
+        key: None,
+        value: None,
+        headers: Vec::new(),
+        unnamed_headers: 0,
+        decoded: None,
+    }
 }
 
 impl World {
@@ -127,6 +140,10 @@ impl World {
         if copier.needs_progress(self.now) {
             copier.on_progress(&self.progress(), self.now);
         }
+        for topic in copier.needs_ends(self.now) {
+            let ends = Vec::from_iter(self.logs[&topic].1.iter().copied().map(Offset));
+            copier.on_ends(&topic, &ends, self.now);
+        }
         let changes = copier.fetch_changes();
         for place in changes.close {
             assert!(self.fetches.remove(&place).is_some());
@@ -147,9 +164,16 @@ impl World {
             };
             for _ in 0..most.min(end - next.0) {
                 let origin = at(mem::replace(next, next.next()));
-                copies.extend(copier.admit(&origin, None, 1, self.now).map(|_| origin));
+                if copier.is_merging(topic) {
+                    copier.queue(topic, *partition, without_timestamp(origin.offset));
+                } else {
+                    copies.extend(copier.admit(&origin, None, 1, self.now).map(|_| origin));
+                }
             }
             copier.passed(&at(*next), self.now);
+        }
+        while let Some((origin, _)) = copier.next_merged(self.now) {
+            copies.extend(copier.admit(&origin, None, 1, self.now).map(|_| origin));
         }
         let offsets = copier.take_offsets(self.now);
         if commits {
@@ -263,6 +287,35 @@ fn an_offset_past_the_end_stays_refused_until_it_is_corrected() {
     world.reset("a", 1);
     world.run();
     assert_eq!(world.copied("a"), [(0, 1), (0, 2)]);
+}
+
+#[test]
+fn a_merge_survives_a_restart_and_ends_without_losing_a_queued_record() {
+    let is_merging = |world: &World| {
+        let stored = &world.offsets[&(name("a"), Partition(0))];
+        CopyMark::read(&stored.metadata)
+            .unwrap()
+            .merged_from
+            .is_some()
+    };
+    let mut world = World::of(&["a"]);
+    world.set("a", &[0]);
+    world.run();
+    world.set("a", &[0, 0]);
+    world.run();
+    world.copier = None;
+    world.run();
+    assert!(is_merging(&world));
+    for end in 1..=700 {
+        world.set("a", &[end, end]);
+        world.done = world.input.len();
+        world.step(10, true);
+    }
+    assert!(!is_merging(&world));
+    world.run();
+    let copied = world.copied("a");
+    assert_eq!(copied.len(), 1_400);
+    assert_eq!(BTreeSet::from_iter(copied).len(), 1_400);
 }
 
 #[test]

@@ -152,7 +152,6 @@ fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
     let layout = Layout {
         partitioner: new.plan.partitioner().expect("keys are placed"),
         partitions,
-        source: partitions,
     };
     let mut puts = Vec::new();
     let homes = Homes::new(layout);

@@ -25,6 +25,7 @@ use crate::coverage::Situation;
 use crate::held_records::count;
 use crate::plan::Plan;
 use crate::random::Random;
+use crate::slot::Slot;
 use crate::source;
 use crate::world::{Faults, Step, World};
 
@@ -125,6 +126,10 @@ impl World {
     ) {
         let sources = self.sources.as_mut().expect("the plan has sources");
         let random = &mut sources.random;
+        if self.script.is_none() && !self.plan.is_calm() && report.is_none() {
+            let now = Slot::new(0).wall(self.now);
+            record.timestamp = sources.topics.all[topic].stamp(record.timestamp, now);
+        }
         if count(&self.plan.policy.order).is_some() {
             let (counters, random) = &mut self.counters;
             counters.add(sources.topics.all[topic].number, &mut record, random);

@@ -177,8 +177,9 @@ impl Sources {
         let Some(open) = &self.copiers.open else {
             process.discover(&self.topics, &mut self.copiers.refusals, world)?;
             process.poll_progress(world);
-            self.begin(process, world);
-            return process.check_lead(world).map(|()| true);
+            process.read_ends(&self.topics, world);
+            let is_current = self.begin(process, world);
+            return process.check_lead(world).map(|()| is_current);
         };
         if !open.refused.is_empty() {
             self.copiers.refusals.on_refused(&open.refused);
@@ -193,16 +194,16 @@ impl Sources {
         }
     }
 
-    fn begin(&mut self, process: &mut Process, world: &mut World) {
+    /// Returns `false` without a transaction if one of its topics has grown since the last discovery.
+    fn begin(&mut self, process: &mut Process, world: &mut World) -> bool {
         let now = Monotonic::from_start(world.now);
         let mut writes = Vec::new();
         let mut origins = Vec::new();
         let mut refused = Vec::new();
-        for (origin, source) in process.fetch(&self.topics, world.now, &mut self.random) {
-            let Some(source) = source else {
-                process.copier.passed(&origin, now);
-                continue;
-            };
+        let mut fetched = process
+            .fetch(&self.topics, world.now, &mut self.random)
+            .into_iter();
+        while let Some((origin, source)) = process.next_record(&mut fetched, &self.topics, now) {
             let key = source.record.key.as_deref();
             let failure = world.consumer.normalise(&source.record, &world.plan.policy);
             let task = match &failure {
@@ -232,6 +233,12 @@ impl Sources {
             origins.push(origin);
         }
         let offsets = process.copier.take_offsets(now);
+        if offsets
+            .iter()
+            .any(|(next, _)| process.has_grown(&next.topic, &self.topics))
+        {
+            return false;
+        }
         if !offsets.is_empty() || !writes.is_empty() {
             self.copiers.open = Some(Transaction {
                 serial: world.cluster.begin_foreign(writes),
@@ -246,6 +253,7 @@ impl Sources {
                 offsets,
             });
         }
+        true
     }
 
     fn end(&mut self, world: &mut World, ending: TxnEnd) -> Result<(), Finding> {
@@ -314,13 +322,9 @@ impl Process {
         {
             let facts = (0..).map(Partition).zip(&topic.logs).map(|(number, log)| {
                 let stored = topics.offsets.get(&(topic.name.clone(), number)).cloned();
-                let end = match &stored {
-                    Some(stored) if world.bug == Some(Bug::GrowthBarrierMissing) => stored.next,
-                    Some(_) | None => Offset(log.end),
-                };
                 PartitionFacts {
                     stored,
-                    log: Some(Offset(log.start)..end),
+                    log: Some(Offset(log.start)..Offset(log.end)),
                     start: topics.lists.starts_at_end.then_some(Offset(log.end)),
                 }
             });
@@ -331,6 +335,55 @@ impl Process {
             self.adopted.insert(topic.name.clone(), index);
         }
         Ok(())
+    }
+
+    fn has_grown(&self, name: &TopicName, topics: &Topics) -> bool {
+        self.adopted.get(name).is_some_and(|index| {
+            let topic = &topics.all[*index];
+            let listed = Listed {
+                id: Some(topic.id),
+                partitions: topic.logs.len(),
+            };
+            !topic.is_deleted && !self.copier.is_unchanged(name, listed)
+        })
+    }
+
+    fn read_ends(&mut self, topics: &Topics, world: &World) {
+        let now = Monotonic::from_start(world.now);
+        for name in self.copier.needs_ends(now) {
+            let logs = topics.all[self.adopted[&name]].logs.iter();
+            let ends = logs.map(|log| match world.bug {
+                Some(Bug::GrowthBarrierMissing) => Offset(log.start),
+                Some(_) | None => Offset(log.end),
+            });
+            self.copier.on_ends(&name, &Vec::from_iter(ends), now);
+        }
+    }
+
+    /// The next record to admit: a fetched one, and then a merged one.
+    fn next_record<'a>(
+        &mut self,
+        fetched: &mut impl Iterator<Item = (Origin, Option<&'a SourceRecord>)>,
+        topics: &'a Topics,
+        now: Monotonic,
+    ) -> Option<(Origin, &'a SourceRecord)> {
+        for (origin, source) in fetched {
+            match source {
+                None => self.copier.passed(&origin, now),
+                Some(source) if self.copier.is_merging(&origin.topic) => {
+                    let record = Record {
+                        offset: origin.offset,
+                        ..source.record.clone()
+                    };
+                    self.copier.queue(&origin.topic, origin.partition, record);
+                }
+                Some(source) => return Some((origin, source)),
+            }
+        }
+        let (origin, _) = self.copier.next_merged(now)?;
+        let log = &topics.all[self.adopted[&origin.topic]].logs[origin.partition.0 as usize];
+        let source = &log.records[&origin.offset.0];
+        Some((origin, source))
     }
 
     fn poll_progress(&mut self, world: &World) {

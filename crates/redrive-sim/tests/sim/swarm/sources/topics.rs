@@ -52,6 +52,30 @@ pub(super) struct Topic {
     pub(super) logs: Vec<Log>,
     /// How many partitions have had offsets in the copier's group.
     known: usize,
+    /// The serial number of the last record before a growth that preceded the first offsets.
+    grew_unseen_after: usize,
+    last_timestamp: Option<Timestamp>,
+}
+
+impl Topic {
+    /// Whether its timestamps show the order of its records, as they must if keys move between old
+    /// partitions.
+    const fn has_true_timestamps(&self) -> bool {
+        self.number % 2 == 0
+    }
+
+    /// The timestamp of a record that is written at `now`, and to which its producer has given `own`.
+    pub(super) fn stamp(&mut self, own: Timestamp, now: Timestamp) -> Timestamp {
+        if !self.has_true_timestamps() {
+            return own;
+        }
+        let next = self
+            .last_timestamp
+            .map(|last| last.plus(Duration::from_millis(1)));
+        *self
+            .last_timestamp
+            .insert(next.map_or(now, |next| next.max(now)))
+    }
 }
 
 #[derive(Clone, Default)]
@@ -63,10 +87,6 @@ pub(super) struct Log {
     /// Fetches return nothing before this time.
     pub(super) slow_until: Duration,
     uncopied: VecDeque<i64>,
-    /// The serial number of the last record before a growth added it.
-    added_after: usize,
-    /// The number of partitions that the copier knew then.
-    known_before: usize,
 }
 
 #[derive(Clone)]
@@ -205,6 +225,8 @@ impl Topics {
             is_deleted: false,
             logs: (0..count).map(log).collect(),
             known: 0,
+            grew_unseen_after: 0,
+            last_timestamp: None,
         });
     }
 
@@ -232,17 +254,15 @@ impl Topics {
                 "source deleted"
             }
             1 | 2 if may_grow => {
-                let added = if by_key && random.chance(20) {
+                let added = if by_key && topic.has_true_timestamps() && random.chance(60) {
                     1
                 } else {
                     count
                 };
-                let log = Log {
-                    added_after: self.written,
-                    known_before: topic.known,
-                    ..Log::default()
-                };
-                topic.logs.resize(count + added, log);
+                if topic.known == 0 {
+                    topic.grew_unseen_after = self.written;
+                }
+                topic.logs.resize(count + added, Log::default());
                 "source grown"
             }
             _ => {
@@ -366,18 +386,14 @@ impl Topics {
                 .newest
                 .entry((topic.name.clone(), key.clone()))
                 .or_default();
-            let is_exempt = |moved_to: &Log| {
-                Exemption::KeyMovedToOldPartition.covers(moved_to.added_after < serial)
-                    || Exemption::GrowthBeforeFirstCopy
-                        .covers(partition as usize >= moved_to.known_before)
-            };
             for (&other, &newer) in newest.iter().filter(|(_, newer)| **newer > serial) {
                 // The newer record may be in a later topic with this name.
-                let moved_to = topic
-                    .logs
-                    .get(other)
-                    .filter(|log| log.records.values().any(|record| record.serial == newer));
-                if !moved_to.is_some_and(is_exempt) {
+                let log = topic.logs.get(other);
+                let is_in_topic = log
+                    .is_some_and(|log| log.records.values().any(|record| record.serial == newer));
+                if !is_in_topic
+                    || !Exemption::GrowthBeforeFirstCopy.covers(serial <= topic.grew_unseen_after)
+                {
                     return found("copy order", format!("{origin} follows a newer {key:?}"));
                 }
             }
