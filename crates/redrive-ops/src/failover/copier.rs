@@ -199,10 +199,10 @@ impl<'a> Copier<'a> {
                 ..log.clone()
             })
         };
-        let (new, old): (Vec<_>, Vec<_>) = logs
-            .iter()
-            .filter_map(from_gap)
-            .partition(|range| waiting.contains(&range.partition));
+        let (new, old): (Vec<_>, Vec<_>) = logs.iter().filter_map(from_gap).partition(|range| {
+            let old_count = mark.merged_from.map(NonZeroU32::get);
+            old_count.is_some_and(|count| range.partition.0.unsigned_abs() >= count)
+        });
         for logs in [old, new] {
             mirror.client.logs.read_all(&logs, |partition, record| {
                 let offset = record.offset;

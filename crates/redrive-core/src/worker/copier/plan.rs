@@ -295,11 +295,11 @@ impl Plan {
                     offset: cursor.next,
                 }));
             }
-            if let Some(log) = &facts.log {
-                if cursor.next < log.start {
-                    lost.push((partition, cursor.next..log.start));
-                    cursor = Cursor::at(log.start, true);
-                }
+            if let Some(log) = &facts.log
+                && cursor.next < log.start
+            {
+                lost.push((partition, cursor.next..log.start));
+                cursor = Cursor::at(log.start, true);
             }
             cursor.is_uncommitted |= growth.is_some();
             cursors.push(cursor);

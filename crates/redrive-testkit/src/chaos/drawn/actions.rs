@@ -50,6 +50,7 @@ impl Drawn {
                 Simulated::CancelDeferred(..)
                 | Simulated::Resend(_)
                 | Simulated::Reset(..)
+                | Simulated::CorrectOffsets
                 | Simulated::Compact
                 | Simulated::Retention
                 | Simulated::CheckReports(_) => {}
