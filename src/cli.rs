@@ -146,11 +146,6 @@ enum BadInput {
     Name { flag: &'static str },
     #[error("`{text}` is not a request id\nhint: ids look like `3-18bcfe56800-00000000000000ab`")]
     NoRequest { text: String },
-    /// `topics grow` was run on a pipeline without per-key state.
-    #[error(
-        "pipeline `{name}` has no per-key state to move\nhint: `redrive topics apply` adds partitions to match the source"
-    )]
-    NothingToMove { name: String },
     /// `versions` was run on a pipeline without per-key state.
     #[error(
         "pipeline `{name}` has no per-key state\nhint: its `order` is `\"none\"`; `redrive trace --key KEY` shows the records of a key"

@@ -136,6 +136,9 @@ pub(crate) fn run_with(
     let mut workers = Vec::new();
     for (index, (pipeline, codec)) in pipelines.into_iter().zip(codecs).enumerate() {
         let pipeline = Arc::new(pipeline);
+        let mut alone = topology.clone();
+        alone.pipelines.retain(|other| other.name == pipeline.name);
+        let alone = Arc::new(alone);
         let found = verified.pipelines.get(&pipeline.name);
         let partitions = found.map_or(1, |found| found.partitions);
         jobs::check_limit(&pipeline.policy, partitions)?;
@@ -153,6 +156,7 @@ pub(crate) fn run_with(
             };
             let setup = WorkerSetup {
                 transactor,
+                topology: Arc::clone(&alone),
                 partitions,
                 memory,
                 writer,

@@ -88,6 +88,9 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
     if !lag.restoring.is_empty() {
         line("restoring", named(&lag.restoring));
     }
+    if !lag.growing.is_empty() {
+        line("growing", named(&lag.growing));
+    }
     if !lag.on_trial.is_empty() {
         line(
             "isolating",

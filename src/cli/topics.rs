@@ -56,8 +56,8 @@ enum TopicsCommand {
         #[command(flatten)]
         view: OutputArgs,
     },
-    /// Continue a pipeline after its source has gained partitions, while workers and producers run.
-    /// Without --partitioner, add tasks to a stopped one with `sources` or `handler.consumer`
+    /// Follow a source that has gained partitions, where the workers cannot do that themselves. With
+    /// `sources` or `handler.consumer`, and without --partitioner, add tasks to a stopped pipeline
     Grow(grow::GrowArgs),
     /// Print redrive's own topics for Strimzi, Terraform or kafka-topics.sh. Does not connect to
     /// Kafka

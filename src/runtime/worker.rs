@@ -35,7 +35,7 @@ use redrive_kafka::consumer::epochs::OwnedEpochs;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::copier::{self, CopierThread};
 use redrive_kafka::fail_point;
-use redrive_kafka::restore::restorer::{BackgroundResult, Loss, PastEnd, Restorer};
+use redrive_kafka::restore::restorer::{BackgroundResult, FIRST_TASK, Loss, PastEnd, Restorer};
 use redrive_kafka::task_reader::case_loader::{CaseLoader, LoadRequest};
 use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
@@ -50,6 +50,7 @@ pub(crate) mod decoder;
 mod destinations;
 pub(crate) mod fetch;
 pub(crate) mod fetch_requests;
+pub(crate) mod growth;
 pub(crate) mod heartbeat;
 pub(crate) mod isolation;
 mod letter_check;
@@ -61,6 +62,7 @@ mod start;
 mod suspension;
 mod transactions;
 
+use growth::GrowthLeader;
 use letter_check::LetterCheck;
 use membership::Membership;
 pub(super) use start::WorkerSetup;
@@ -108,6 +110,7 @@ pub(crate) struct WorkerLoop {
     calls: HandlerCalls,
     isolation: IsolationHandle,
     restorer: Restorer,
+    growth: GrowthLeader,
     case_loader: CaseLoader,
     letter_check: LetterCheck,
     held_reader: HeldReader,
@@ -362,6 +365,7 @@ impl WorkerLoop {
                 }
             }
             WorkerMessage::Background(found) => self.on_background_result(found)?,
+            WorkerMessage::Growth(message) => self.growth.on_event(message, &mut self.reporter),
             WorkerMessage::LimitsChanged(limits, counts) => {
                 self.inputs
                     .extend([Input::PartitionCounts(counts), Input::Limits(limits)]);
@@ -381,6 +385,7 @@ impl WorkerLoop {
     /// Reads each lane once more, and starts the shutdown after the inputs that are queued.
     fn drain(&mut self) -> Result<(), WorkerError> {
         fail_point!(Draining);
+        self.growth.on_shutdown();
         let earlier = self.inputs.len();
         while self.fetcher.has_queued() {
             self.read_next();
@@ -464,8 +469,18 @@ impl WorkerLoop {
             BackgroundResult::ExpiryScanFailed { partition, detail } => {
                 event::state::expiry_scan_failed(self.reporter.telemetry(), partition, &detail);
             }
-            BackgroundResult::TooFewPartitions { partition, detail } => {
-                self.reporter.too_few_partitions(partition, &detail);
+            BackgroundResult::Growing { partition, wait } => {
+                self.reporter.state_loaded(partition);
+                self.reporter.awaits_growth(partition, &wait.to_string());
+            }
+            BackgroundResult::Growth { is_needed } => {
+                // The report may be older than a revocation.
+                let may_lead = self.epochs.owns(FIRST_TASK) && !self.membership.is_revoking();
+                if !is_needed {
+                    self.growth.on_not_needed(&mut self.reporter);
+                } else if may_lead {
+                    self.growth.on_needed(&self.reporter)?;
+                }
             }
             BackgroundResult::Unusable { partition, detail } => {
                 self.reporter.state_unusable(partition, detail)
@@ -684,6 +699,11 @@ impl WorkerLoop {
     }
 
     fn on_group_change(&mut self, change: GroupChange) -> Result<(), WorkerError> {
+        if let GroupChange::Revoked(partitions) | GroupChange::Lost(partitions) = &change
+            && partitions.contains(&FIRST_TASK)
+        {
+            self.growth.resign(&mut self.reporter);
+        }
         match change {
             GroupChange::Assigned(partitions) => {
                 fail_point!(Assigned);
@@ -761,6 +781,7 @@ impl WorkerLoop {
         drop(self.copier);
         drop(self.restorer);
         drop(self.case_loader);
+        drop(self.growth);
         Ok(self.fetcher.leave()?)
     }
 }

@@ -152,6 +152,41 @@ pub fn apply(topology: &Topology, plan: &TopicPlan) -> Result<(), AdminError> {
     await_changes(&brokers, topology, plan)
 }
 
+/// Returns the topics of redrive that have fewer partitions than their source, each with that count.
+pub fn missing_partitions(topology: &Topology) -> Result<Vec<(String, usize)>, AdminError> {
+    let brokers = Brokers::connect(topology)?;
+    brokers.wait_until_reachable(any_source(topology))?;
+    Ok(compare(&brokers, topology)?.plan.increases())
+}
+
+/// Adds the [`missing_partitions`], and changes nothing else. Returns once the metadata shows them.
+pub fn add_partitions(topology: &Topology) -> Result<(), AdminError> {
+    let brokers = Brokers::connect(topology)?;
+    brokers.wait_until_reachable(any_source(topology))?;
+    let clock = MonotonicTimer::start();
+    let mut requested = BTreeSet::new();
+    loop {
+        let increases = compare(&brokers, topology)?.plan.increases();
+        if increases.is_empty() {
+            return Ok(());
+        }
+        if !requested.is_empty() && clock.remaining_of(METADATA_TIMEOUT).is_none() {
+            let topics = Vec::from_iter(increases.iter().map(|(topic, _)| format!("`{topic}`")));
+            return Err(AdminError::NotSeen {
+                topics: topics.join(", "),
+                seconds: METADATA_TIMEOUT.as_secs(),
+            });
+        }
+        for (topic, to) in increases {
+            if requested.insert((topic.clone(), to)) {
+                let response = brokers.grow(&topic, to, brokers::ValidateOnly::No)?;
+                response.map_err(|refusal| validation::error(&topic, &[refusal]))?;
+            }
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
 /// Waits until the metadata shows the changes of `plan`, and checks the settings of the new topics.
 fn await_changes(
     brokers: &Brokers,
@@ -327,8 +362,8 @@ fn any_source(topology: &Topology) -> Option<&TopicName> {
 
 fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyError> {
     let mut inspection = compare(brokers, topology)?;
-    // A source with added partitions does not prevent startup. Only the tasks of the new partitions
-    // wait.
+    // A source with added partitions does not prevent startup. The workers add the missing
+    // partitions.
     if !inspection.plan.only_grows() {
         validate_changes(brokers, &mut inspection.plan)?;
     }

@@ -6,7 +6,7 @@ use redrive_core::text::count::counted;
 use redrive_kafka::admin::footprint::Footprint;
 use redrive_kafka::admin::offline::SourceSize;
 use redrive_kafka::admin::plan::{
-    MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan, format_drained,
+    MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan, format_drained, format_held,
 };
 use redrive_kafka::admin::{self, VerifyError};
 use redrive_kafka::client::error::AdminError;
@@ -229,7 +229,7 @@ fn steps<'a>(planned: &'a PlannedChange, raise: Option<&Raise>) -> Vec<Step<'a>>
         TopicAction::Create(new) => add("create", new.format_summary(), None),
         TopicAction::Grow { from, to } => add("grow", format!("{from} -> {to} partitions"), None),
         TopicAction::Hold { from, to } => {
-            let (text, hint) = planned.format_held(*from, *to);
+            let (text, hint) = format_held(*from, *to);
             add("refuse", text, Some(hint));
         }
         TopicAction::Refuse(problems) => {

@@ -28,7 +28,7 @@ pub enum BlockedBy {
     /// The group's committed offsets are missing, and the offsets in the state topic may be stale.
     /// An operator must decide how to resume.
     PositionsStale,
-    /// The source topic has more partitions than the internal topics.
+    /// The source topic has gained partitions, and the workers cannot follow without an operator.
     Partitions,
     /// All brokers are unreachable.
     Broker,

@@ -274,11 +274,12 @@ impl TaskGauges {
 
     /// Sets this worker's number of tasks in `state`.
     pub(super) fn set(&self, state: TaskState, count: usize) {
-        let [restoring, running, leaving] = &self.0;
+        let [restoring, running, leaving, growing] = &self.0;
         let (gauge, mine) = match state {
             TaskState::Restoring => restoring,
             TaskState::Running => running,
             TaskState::Leaving => leaving,
+            TaskState::Growing => growing,
         };
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         gauge.add(count.saturating_sub(mine.swap(count, Ordering::Relaxed)));

@@ -5,7 +5,6 @@ use std::num::NonZeroU32;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::ensure;
 use clap::{Args, ValueEnum};
 
 use super::{OutputArgs, PlanFormat, print_outcome};
@@ -17,7 +16,7 @@ use crate::runtime::clock::Clock;
 use redrive_core::state::repartition::Partitioner;
 use redrive_core::text::count::counted;
 use redrive_ops::repartition::{
-    self, RepartitionOutcome, RepartitionReport, RepartitionRequest, source_topics,
+    self, CancelFlag, RepartitionOutcome, RepartitionReport, RepartitionRequest, Until, source_topics,
 };
 use redrive_topology::duration;
 use redrive_topology::model::Topology;
@@ -26,16 +25,14 @@ use redrive_topology::model::Topology;
 pub(super) struct GrowArgs {
     #[command(flatten)]
     pipeline: PipelineArg,
-    /// Partitioner used by the source topic's producers. Omit it to add tasks to a pipeline with
-    /// `sources`
+    /// Partitioner used by the source topic's producers. The default is inferred from the records. Omit
+    /// it to add tasks to a pipeline with `sources`
     #[arg(long, value_enum)]
     partitioner: Option<PartitionerArg>,
-    /// Target partition count, if lower than the source's. Use it to follow several partition
-    /// increases one at a time
+    /// Refuse unless the source has at least this many partitions
     #[arg(long)]
     partitions: Option<NonZeroU32>,
-    /// Continue even if keys or unread source records are not on the partition that the partitioner
-    /// assigns, or if keys have returned to their old partitions
+    /// If --partitioner does not fit the records, use one that does, or else `custom`
     #[arg(long)]
     accept_misplaced: bool,
     /// While workers run, wait until no record has arrived by the old partition count for this long
@@ -56,6 +53,21 @@ enum PartitionerArg {
     Java,
     /// CRC-32.
     Librdkafka,
+    /// FNV-1a, as in Sarama and kafka-go's `Hash`.
+    Fnv1a,
+    /// Any other. Every task gets the versions of all keys.
+    Custom,
+}
+
+impl From<PartitionerArg> for Partitioner {
+    fn from(arg: PartitionerArg) -> Self {
+        match arg {
+            PartitionerArg::Java => Self::Java,
+            PartitionerArg::Librdkafka => Self::Librdkafka,
+            PartitionerArg::Fnv1a => Self::Fnv1a,
+            PartitionerArg::Custom => Self::Custom,
+        }
+    }
 }
 
 pub(super) fn run(
@@ -66,21 +78,19 @@ pub(super) fn run(
     #[cfg(feature = "fail-points")]
     crate::cli::arm_fail_points()?;
     let pipeline = args.pipeline.one(topology)?;
-    let has_sources = pipeline.policy.sources.is_some();
-    ensure!(
-        has_sources || pipeline.policy.order.keeps_state(),
-        BadInput::NothingToMove {
-            name: pipeline.name.clone()
-        }
-    );
+    if pipeline.policy.sources.is_some() {
+        check_flags_for_sources(args)?;
+    }
     let request = RepartitionRequest {
-        partitioner: partitioner(args, has_sources)?,
+        partitioner: args.partitioner.map(Partitioner::from),
         partitions: args.partitions,
         accept_misplaced: args.accept_misplaced,
         settle: args.settle,
         dry_run: args.dry_run,
         actor: args.who.actor_or("topics grow")?,
         clocks: Clock::start().shared(),
+        until: Until::Placed,
+        cancel: CancelFlag::default(),
     };
     let on_wait = &mut |waits: &[String]| {
         for wait in waits {
@@ -110,10 +120,7 @@ pub(super) fn run(
             (0, "done: no source topic waits for this command")
         }
         RepartitionOutcome::WouldChange => (1, "dry run: nothing is written"),
-        RepartitionOutcome::SourceHasMorePartitions => (
-            1,
-            "done, but the source has still more partitions: run `redrive topics grow` again",
-        ),
+        RepartitionOutcome::Cancelled => (1, "not done: run the same command again"),
         RepartitionOutcome::Done => (
             0,
             "done: redrive's own topics and the state match the source; all tasks can run",
@@ -123,27 +130,24 @@ pub(super) fn run(
     Ok(ExitCode::from(code))
 }
 
-fn partitioner(args: &GrowArgs, has_sources: bool) -> Result<Partitioner, BadInput> {
-    let bad = |what: &str, hint: &str| BadInput::Flag {
-        what: what.to_owned(),
-        hint: hint.to_owned(),
-    };
-    match (has_sources, args.partitioner) {
-        (true, _) if args.partitions.is_some() => Err(bad(
+fn check_flags_for_sources(args: &GrowArgs) -> Result<(), BadInput> {
+    let (what, hint) = if args.partitions.is_some() {
+        (
             "`--partitions` does not apply to a pipeline with `sources`",
             "remove it, and set the number of tasks with `topics.partitions`",
-        )),
-        (true, None) if args.accept_misplaced => Err(bad(
+        )
+    } else if args.accept_misplaced && args.partitioner.is_none() {
+        (
             "`--accept-misplaced` does not apply to adding tasks",
-            "remove it, or pass `--partitioner` to continue a source topic that has grown",
-        )),
-        (true, None) | (_, Some(PartitionerArg::Java)) => Ok(Partitioner::Java),
-        (_, Some(PartitionerArg::Librdkafka)) => Ok(Partitioner::Librdkafka),
-        (false, None) => Err(bad(
-            "`--partitioner` is required",
-            "pass the partitioner of the source's producers: `java` or `librdkafka`",
-        )),
-    }
+            "remove it",
+        )
+    } else {
+        return Ok(());
+    };
+    Err(BadInput::Flag {
+        what: what.to_owned(),
+        hint: hint.to_owned(),
+    })
 }
 
 fn read_duration(text: &str) -> Result<Duration, String> {
@@ -158,6 +162,8 @@ fn print_moves(report: &RepartitionReport, out: &mut dyn Write) -> io::Result<()
         held,
         merged,
         copied,
+        waiting_keys,
+        partitioner,
         ..
     } = report;
     writeln!(
@@ -169,8 +175,19 @@ fn print_moves(report: &RepartitionReport, out: &mut dyn Write) -> io::Result<()
     )?;
     writeln!(
         out,
-        "{merged} merged from several tasks, {copied} copied to all tasks because they have no record key"
-    )
+        "{merged} merged from several tasks, {copied} copied to all tasks because their partition is unknown"
+    )?;
+    if let Some(partitioner) = partitioner {
+        writeln!(out, "partitioner: {partitioner}")?;
+    }
+    if *waiting_keys > 0 {
+        writeln!(
+            out,
+            "the workers move {} later, after their unfinished records and retries",
+            counted(waiting_keys, "key")
+        )?;
+    }
+    Ok(())
 }
 
 fn print_obstacles(report: &RepartitionReport, out: &mut dyn Write) -> io::Result<()> {

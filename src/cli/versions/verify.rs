@@ -142,7 +142,7 @@ fn describe(
         StateProblem::Stopped { key: of, place } => {
             format!("{}: `{}` was stopped under `strict`", at(place), key(of))
         }
-        StateProblem::Growing { place } => format!("{}: `topics grow` did not finish", at(place)),
+        StateProblem::Growing { place } => format!("{}: a growth has not finished", at(place)),
         StateProblem::Passed {
             key: of,
             place,

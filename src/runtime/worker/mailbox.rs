@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::runtime::worker::growth::GrowthEvent;
 use redrive_core::config::limits::{Limits, PartitionCounts};
 use redrive_core::config::tenant::TenantLimits;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
@@ -27,6 +28,7 @@ pub(crate) enum WorkerMessage {
     Transactor(TransactorEvent),
     /// A result from a background reader.
     Background(BackgroundResult),
+    Growth(GrowthEvent),
     /// New limits and partition counts.
     LimitsChanged(Box<Limits>, PartitionCounts),
     TenantLimitsChanged(Arc<TenantLimits>),

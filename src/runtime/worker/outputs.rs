@@ -12,14 +12,12 @@ use redrive_core::retry::job::JobStatus;
 use redrive_core::worker::batch::Batch;
 use redrive_core::worker::event::{Delivery, Transaction};
 use redrive_engine::{Input, Output, SourceWait};
-use redrive_kafka::admin::plan::HOLD_HINT;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::restorer::Loss;
 use redrive_kafka::task_reader::case_loader::LoadRequest;
 use redrive_telemetry::event;
 use redrive_telemetry::event::task::LossCause;
-use redrive_topology::model::Pipeline;
 
 impl WorkerLoop {
     /// Executes one output. Immediate results are queued as inputs.
@@ -129,11 +127,16 @@ impl WorkerLoop {
 
     fn report_wait(&mut self, partition: Partition, wait: Option<SourceWait>) {
         match wait {
-            Some(wait) => {
-                let reason = describe_wait(wait, partition, &self.settings.pipeline);
-                self.reporter.state_unusable(partition, reason);
+            Some(SourceWait::Grown) => {
+                let detail = "other tasks may have the keys of the next source records";
+                self.reporter.awaits_growth(partition, detail);
             }
-            None => self.reporter.state_loaded(partition),
+            Some(SourceWait::Misplaced(offset)) => {
+                event::growth::misplaced(self.reporter.telemetry(), partition, offset);
+                let detail = "a source record is not in the partition of its key";
+                self.reporter.awaits_growth(partition, detail);
+            }
+            None => self.reporter.source_continues(partition),
         }
     }
 
@@ -258,19 +261,5 @@ impl WorkerLoop {
             }
         }
         Ok(())
-    }
-}
-
-/// The cause and the remedy. `status` takes a command at the end for the next step.
-fn describe_wait(wait: SourceWait, task: Partition, pipeline: &Pipeline) -> String {
-    match wait {
-        SourceWait::Grown => format!(
-            "the source has grown, and other tasks may have the keys of the next records; {HOLD_HINT}"
-        ),
-        SourceWait::Misplaced(offset) => format!(
-            "`{}/{task}/{offset}` is not in the partition of its key, so a producer may still use an \
-             earlier partition count; {HOLD_HINT}",
-            pipeline.source
-        ),
     }
 }

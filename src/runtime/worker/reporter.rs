@@ -17,7 +17,7 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
 use redrive_kafka::copier;
 use redrive_kafka::restore::last_commit::Tear;
-use redrive_kafka::restore::restorer::{Loss, PastEnd, RestoreProgress};
+use redrive_kafka::restore::restorer::{FIRST_TASK, Loss, PastEnd, RestoreProgress};
 use redrive_ops::http::health::WorkerHealth;
 use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::dead_letters::DeadLetterHistory;
@@ -27,7 +27,6 @@ use redrive_ops::lag::{heartbeat, stale};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
 use redrive_telemetry::event;
-use redrive_telemetry::event::partitions::APPLY;
 use redrive_telemetry::event::task::{Rebalance, TaskState};
 use redrive_telemetry::failure_log::FailureLog;
 use redrive_telemetry::stale_log::StaleLog;
@@ -72,6 +71,8 @@ pub(crate) struct Reporter {
     logged_errors: LoggedErrors,
     /// Why the worker is not in its group, as last reported.
     outside_reason: Option<String>,
+    /// Why the growth that this worker leads needs an operator.
+    growth_problem: Option<String>,
 }
 
 #[derive(Debug)]
@@ -102,6 +103,7 @@ impl Reporter {
             logged_data_warnings: Vec::new(),
             logged_errors: LoggedErrors::default(),
             outside_reason: None,
+            growth_problem: None,
         }
     }
 
@@ -206,7 +208,9 @@ impl Reporter {
                 .map(|by| by.as_str().to_owned())
                 .collect();
             entry.asks = remedies.remove(&Partition(task));
-            self.tasks.contains_key(&Partition(task))
+            let state = self.tasks.get(&Partition(task)).map(|task| task.state);
+            entry.growing = state == Some(TaskState::Growing);
+            state.is_some()
         });
     }
 
@@ -351,29 +355,59 @@ impl Reporter {
         }
     }
 
-    /// The internal topics lack a task's partition. The task waits until it is added.
-    pub(crate) fn too_few_partitions(&mut self, partition: Partition, detail: &str) {
-        if self.tasks.contains_key(&partition) {
-            let now = self.clock.mono();
-            event::partitions::too_few(&self.telemetry, partition, detail, now);
-            self.blocked.block(
-                BlockedScope::Partitions,
-                BlockedBy::Partitions,
-                &[partition],
-            );
-            self.health.set_required_action(partition, APPLY.to_owned());
+    /// A task, or its source, continues after the next round of a growth.
+    pub(crate) fn awaits_growth(&mut self, partition: Partition, detail: &str) {
+        if let Some(task) = self.tasks.get_mut(&partition)
+            && task.state != TaskState::Leaving
+        {
+            task.state = TaskState::Growing;
+            event::growth::task_waits(&self.telemetry, partition, detail);
+            self.count_tasks();
         }
     }
 
-    /// A task's state is loaded: its partitions exist, its state is usable and its offsets are in
-    /// range.
+    /// A running task no longer waits for a growth.
+    pub(crate) fn source_continues(&mut self, partition: Partition) {
+        if let Some(task) = self.tasks.get_mut(&partition)
+            && task.state == TaskState::Growing
+        {
+            task.state = TaskState::Running;
+            self.count_tasks();
+        }
+    }
+
+    /// Replaces the reason why the growth needs an operator. The first task shows it.
+    pub(crate) fn set_growth_problem(&mut self, problem: Option<String>) {
+        if problem == self.growth_problem {
+            return;
+        }
+        if let Some(detail) = &problem {
+            event::growth::needs_operator(&self.telemetry, detail);
+        } else {
+            event::growth::unblocked(&self.telemetry, FIRST_TASK, self.clock.mono());
+            self.blocked
+                .unblock(BlockedScope::Partitions, &[FIRST_TASK]);
+        }
+        self.growth_problem = problem;
+        self.show_growth_problem();
+    }
+
+    /// The problem outlasts a restart of the task, which clears all that blocks it.
+    fn show_growth_problem(&mut self) {
+        if let Some(problem) = &self.growth_problem
+            && self.tasks.contains_key(&FIRST_TASK)
+        {
+            let by = BlockedBy::Partitions;
+            event::growth::blocked(&self.telemetry, FIRST_TASK, self.clock.mono());
+            self.blocked
+                .block(BlockedScope::Partitions, by, &[FIRST_TASK]);
+            self.health.set_required_action(FIRST_TASK, problem.clone());
+        }
+    }
+
+    /// A task's state is loaded: its state is usable and its offsets are in range.
     pub(crate) fn state_loaded(&mut self, partition: Partition) {
         let now = self.clock.mono();
-        let causes: Vec<_> = self.blocked.causes(partition).collect();
-        if causes.contains(&BlockedBy::Partitions) {
-            event::partitions::added(&self.telemetry, partition, now);
-            self.blocked.unblock(BlockedScope::Partitions, &[partition]);
-        }
         event::state::usable(&self.telemetry, partition, now);
         self.blocked.unblock(BlockedScope::State, &[partition]);
         for by in self.blocked.causes(partition) {
@@ -383,6 +417,7 @@ impl Reporter {
             }
         }
         self.blocked.unblock(BlockedScope::Range, &[partition]);
+        self.show_growth_problem();
     }
 
     /// A task's state is unusable, as stored or in memory.

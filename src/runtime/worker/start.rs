@@ -14,6 +14,7 @@ use crate::runtime::startup::{self, CoordinatorWait};
 use crate::runtime::worker::calls::{HandlerCalls, RunsOn};
 use crate::runtime::worker::decoder::Decoder;
 use crate::runtime::worker::fetch::Fetcher;
+use crate::runtime::worker::growth::GrowthLeader;
 use crate::runtime::worker::heartbeat::HeartbeatPublisher;
 use crate::runtime::worker::isolation::IsolationHandle;
 use crate::runtime::worker::mailbox::{Channel, Wakes, WorkerMessage};
@@ -38,13 +39,15 @@ use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{Transactor, TransactorSettings};
 use redrive_telemetry::span::Tracer;
-use redrive_topology::model::{HandlerSpec, Start};
+use redrive_topology::model::{HandlerSpec, Start, Topology};
 
 /// Everything that a worker is created from.
 #[derive(Debug)]
 pub(crate) struct WorkerSetup {
     /// The client settings, pipeline and transactional ID, shared by the worker and its transactor.
     pub(crate) transactor: TransactorSettings,
+    /// The topology with only this worker's pipeline, as the file has it.
+    pub(crate) topology: Arc<Topology>,
     /// The source's partition count at startup.
     pub(crate) partitions: usize,
     pub(crate) memory: WorkerMemory,
@@ -128,6 +131,7 @@ impl WorkerLoop {
         let mut engine_config = EngineConfig::new(Arc::new(pipeline.policy.clone()));
         engine_config.reports_records = setup.observer.is_some();
         let routing = super::destinations::routing(pipeline, codec.clone());
+        let growth = GrowthLeader::new(setup.topology, clock, messages.clone());
         Ok(Some(Self {
             engine: Engine::new(engine_config, routing, setup.writer, setup.seed),
             inputs: VecDeque::new(),
@@ -144,6 +148,7 @@ impl WorkerLoop {
             )?,
             isolation: IsolationHandle::new(setup.writer),
             restorer,
+            growth,
             case_loader,
             letter_check: super::LetterCheck::default(),
             held_reader,

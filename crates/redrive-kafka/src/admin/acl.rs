@@ -134,6 +134,7 @@ impl AclList<'_> {
             (DescribeConfigs, "the startup check"),
         ];
         let [read, _, describe] = own;
+        let grow = (Alter, "following a source that grows");
         let limit = (DescribeConfigs, "checking size limits");
         self.prefixed(Topic, "", &own);
         self.prefixed(Group, "", &[(Read, "joining and committing offsets")]);
@@ -153,6 +154,10 @@ impl AclList<'_> {
             self.consumer_group(pipeline);
             self.topics(created(pipeline), &own);
             self.topics(retired(pipeline), &[read, describe]);
+            if pipeline.policy.sources.is_none() {
+                self.prefixed(Topic, "", &[grow]);
+                self.topics(created(pipeline).chain(retired(pipeline)), &[grow]);
+            }
             self.start_groups(pipeline);
         }
     }
@@ -297,7 +302,7 @@ fn retired(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
 }
 
 /// The topics that redrive creates for a pipeline. `topics.names` can move them out of the prefix.
-fn created(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
+pub(super) fn created(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
     let others = [
         &pipeline.dead_letter,
         &pipeline.state,

@@ -248,7 +248,11 @@ impl Brokers {
     }
 
     pub(super) fn grow(&self, topic: &str, to: usize, trial: ValidateOnly) -> ChangeResponse {
-        self.send(topic, CreateRequest::Partitions(to), trial)
+        Ok(match self.send(topic, CreateRequest::Partitions(to), trial)? {
+            // It has that many already, because a worker or a command has added them meanwhile.
+            Err(refusal) if refusal.code == RDKafkaErrorCode::InvalidPartitions => Ok(()),
+            response => response,
+        })
     }
 
     /// Raises `max.message.bytes` of a topic, and leaves its other settings unchanged.

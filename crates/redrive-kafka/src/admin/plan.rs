@@ -109,9 +109,6 @@ pub struct PlannedChange {
     pub topic: String,
     #[serde(flatten)]
     pub change: TopicAction,
-    /// Whether the pipeline has `sources`, so that `topics.partitions` sets the partition count.
-    #[serde(skip)]
-    pub has_sources: bool,
 }
 
 impl PlannedChange {
@@ -142,8 +139,7 @@ pub enum TopicAction {
     Create(NewTopicSpec),
     /// The topic has too few partitions.
     Grow { from: usize, to: usize },
-    /// The topic has too few partitions but is not grown. The keys of an ordered pipeline may have
-    /// moved to partitions where their state is unknown.
+    /// A topic of a pipeline with `sources` has too few partitions. It may grow only while no copier runs.
     Hold { from: usize, to: usize },
     /// The topic is misconfigured, and its owner must fix it.
     Refuse(Vec<Problem>),
@@ -262,11 +258,10 @@ impl TopicPlan {
                 .pipelines
                 .iter()
                 .find(|pipeline| pipeline.name == wanted.pipeline);
-            let is_ordered = pipeline.is_some_and(|pipeline| pipeline.policy.order.keeps_state());
             // A running copier keeps its partition count, so its successor would reorder keys.
             let has_sources = pipeline.is_some_and(|pipeline| pipeline.policy.sources.is_some());
             let mut change = if let TopicAction::Grow { from, to } = change
-                && (is_ordered || has_sources)
+                && has_sources
             {
                 TopicAction::Hold { from, to }
             } else {
@@ -285,7 +280,6 @@ impl TopicPlan {
                 role: wanted.role,
                 topic: wanted.topic.as_str().to_owned(),
                 change,
-                has_sources,
             });
         }
         for pipeline in &topology.pipelines {
@@ -392,6 +386,17 @@ impl TopicPlan {
                 TopicAction::Keep { .. } | TopicAction::Drain { .. }
             )
         })
+    }
+
+    /// The topics that are to grow, each with its new partition count.
+    pub(super) fn increases(&self) -> Vec<(String, usize)> {
+        let increase = |step: &PlannedChange| {
+            let TopicAction::Grow { to, .. } = step.change else {
+                return None;
+            };
+            Some((step.topic.clone(), to))
+        };
+        self.steps.iter().filter_map(increase).collect()
     }
 
     /// Returns whether every pending step only adds partitions to redrive's own topics.
@@ -506,22 +511,6 @@ impl TopicPlan {
 }
 
 impl PlannedChange {
-    /// Describes a [`TopicAction::Hold`] of this topic, and returns the hint for it.
-    pub fn format_held(&self, from: usize, to: usize) -> (String, &'static str) {
-        if self.has_sources {
-            let text = format!(
-                "has {}, but `topics.partitions` or the input topic needs {to}: keys would move to other partitions, away from their earlier records and their state",
-                counted(from, "partition")
-            );
-            return (text, "stop the workers, then run `redrive topics grow`");
-        }
-        let text = format!(
-            "has {}, but its source has {to}: keys may have moved to other partitions, away from their earlier records and their state",
-            counted(from, "partition")
-        );
-        (text, HOLD_HINT)
-    }
-
     /// Formats the step as one line.
     pub(crate) fn format_summary(&self) -> String {
         let Self {
@@ -553,7 +542,7 @@ impl PlannedChange {
                 format!("grow {topic} ({role}): from {from} to {to} partitions")
             }
             TopicAction::Hold { from, to } => {
-                let (text, hint) = self.format_held(*from, *to);
+                let (text, hint) = format_held(*from, *to);
                 format!("hold {topic} ({role}): {text}; {hint}")
             }
             TopicAction::Refuse(problems) => {
@@ -581,8 +570,14 @@ impl NewTopicSpec {
     }
 }
 
-/// The hint for [`TopicAction::Hold`] in a pipeline with one source.
-pub const HOLD_HINT: &str = "run `redrive topics grow` with the `--partitioner` of the producers";
+/// Describes a [`TopicAction::Hold`], and returns the hint for it.
+pub fn format_held(from: usize, to: usize) -> (String, &'static str) {
+    let text = format!(
+        "has {}, but `topics.partitions` or the input topic needs {to}: keys would move to other partitions, away from their earlier records and their state",
+        counted(from, "partition")
+    );
+    (text, "stop the workers, then run `redrive topics grow`")
+}
 
 /// Describes a tier that is being drained.
 pub fn format_drained(partitions: usize, waiting: Option<u64>) -> String {

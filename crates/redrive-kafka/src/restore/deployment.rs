@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::admin::plan::HOLD_HINT;
 use crate::client::config;
 use crate::client::error::OpsError;
 use crate::client::lookup::LookupConsumer;
@@ -36,6 +35,7 @@ use predecessor::Predecessor;
 
 /// The first request also has to connect.
 const TIMEOUT: Duration = Duration::from_secs(15);
+const GROWING: &str = "the source has grown, and the workers move its keys";
 
 /// How a topology differs from what is deployed.
 #[derive(Debug, Default)]
@@ -169,13 +169,14 @@ impl Findings {
             return RestoredState::default();
         };
         let policy = &pipeline.policy;
+        if entries.is_closed() && policy.sources.is_some() {
+            let text = "repartitioning has not finished; unless it is still running, run `redrive topics grow`";
+            self.0.insert((ChangeVerdict::NeedsCommand, text.to_owned()));
+        } else if entries.is_closed() {
+            self.safe(GROWING);
+        }
         if let Some(text) = entries.unusable(&policy.dead_letters.mask) {
-            let verdict = if entries.is_closed() {
-                ChangeVerdict::NeedsCommand
-            } else {
-                ChangeVerdict::Refused
-            };
-            self.0.insert((verdict, text));
+            self.0.insert((ChangeVerdict::Refused, text));
         }
         entries.into_state()
     }
@@ -232,8 +233,7 @@ impl Findings {
             );
         }
         if state.placed.and_then(Placed::until).is_some() {
-            let text = format!("some keys have not moved to their new partitions; {HOLD_HINT}");
-            self.0.insert((ChangeVerdict::NeedsCommand, text));
+            self.safe(GROWING);
         }
         Ok(())
     }
@@ -288,6 +288,7 @@ impl Findings {
     fn add_failure(&mut self, error: NotRead) {
         match error {
             NotRead::Unusable(text) => drop(self.0.insert((ChangeVerdict::Refused, text))),
+            NotRead::Growing(_) => self.safe(GROWING),
             NotRead::Yet(detail) => self.not_checked("the deployed pipeline", &detail),
             NotRead::Never(error) => self.not_checked("the deployed pipeline", &error),
         }

@@ -1,10 +1,10 @@
 //! The contents of a task's state partition: lane positions and key versions.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use rdkafka::error::KafkaError;
 
-use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
 use crate::transaction::stored_topology::Settings;
 use redrive_core::config::policy::OrderPolicy;
@@ -56,8 +56,28 @@ pub(super) enum NotRead {
     Yet(String),
     /// The state is unusable until an operator follows this message.
     Unusable(String),
+    Growing(GrowthWait),
     /// The client has failed permanently.
     Never(ClientError),
+}
+
+/// Why a task cannot start before the next round of a growth.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GrowthWait {
+    /// These topics of redrive lack the task's partition.
+    Partitions(String),
+    New,
+    Closed,
+}
+
+impl fmt::Display for GrowthWait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Partitions(topics) => write!(f, "the source has grown, and {topics}"),
+            Self::New => f.write_str("the partition is new, and other tasks have its keys"),
+            Self::Closed => f.write_str("repartitioning has not finished"),
+        }
+    }
 }
 
 impl From<ClientError> for NotRead {
@@ -89,18 +109,13 @@ impl Entries {
         }
     }
 
-    /// Whether `topics grow` keeps the task from starting.
+    /// Whether a round of a growth keeps the task from starting.
     pub(super) const fn is_closed(&self) -> bool {
         self.rest.gate.is_closed
     }
 
     /// Returns the cause and the remedy if the state is unusable.
     pub(super) fn unusable(&self, mask: &Mask) -> Option<String> {
-        if self.rest.gate.is_closed {
-            return Some(format!(
-                "repartitioning has not finished; unless it is still running, {HOLD_HINT}"
-            ));
-        }
         let mut positions = self
             .positions
             .values()

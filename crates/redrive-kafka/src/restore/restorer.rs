@@ -41,13 +41,17 @@ use redrive_topology::model::{Kafka, Pipeline};
 
 mod found;
 mod growth;
+mod growth_watch;
 mod lane_starts;
 mod restore;
 mod states;
 mod stored_task;
 mod topic;
 
+pub use crate::restore::entries::GrowthWait;
 pub use found::{BackgroundResult, Loss, PastEnd};
+pub use growth_watch::FIRST_TASK;
+use growth_watch::GrowthWatch;
 pub use states::RestoreProgress;
 use states::{PROGRESS_INTERVAL, StateReader};
 use topic::TopicWatcher;
@@ -58,6 +62,10 @@ pub(crate) const TRY: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Backoff before an unusable state partition is read again. Each attempt reads all of it.
 const REREAD_BACKOFF: Duration = Duration::from_secs(5);
+/// Backoff before the state partition of a closed task is checked for new entries.
+const CLOSED_BACKOFF: Duration = Duration::from_millis(100);
+/// Backoff of a new task that waits for its first round. Its state partition is empty.
+const NEW_TASK_BACKOFF: Duration = Duration::from_secs(1);
 /// The `read_committed` client is closed after this long without a request.
 const STABLE_IDLE: Duration = Duration::from_secs(5);
 /// A request that is pending for this long is reported. A restore waits for at most one open
@@ -157,6 +165,7 @@ impl Restorer {
             checked: RefCell::default(),
             states: RefCell::default(),
             watched: RefCell::new(TopicWatcher::new()),
+            growth: Cell::default(),
         };
         BackgroundThread::start(
             format!("{}-restorer", pipeline.name),
@@ -254,6 +263,7 @@ struct RestoreLoop {
     states: RefCell<StateReader>,
     /// The lane topics as of the last check.
     watched: RefCell<TopicWatcher>,
+    growth: Cell<GrowthWatch>,
 }
 
 /// The source metadata of each restore whose last commit is whole, and what could not be checked.
@@ -264,8 +274,8 @@ type Open = BTreeMap<RequestKey, PendingRequest>;
 struct PendingRequest {
     request: RestoreRequest,
     since: MonotonicTimer,
-    /// The time since the task's state or position was found unusable.
-    unusable_since: Option<MonotonicTimer>,
+    /// The time since the last attempt, if the next one waits, and how long.
+    backoff: Option<(MonotonicTimer, Duration)>,
     /// The last reported reason for the delay.
     reported: Option<(Discriminant<BackgroundResult>, Option<String>)>,
 }
@@ -363,6 +373,7 @@ impl RestoreLoop {
                 return self.source_check.borrow_mut().restart();
             }
             RestorerCommand::Forget(partition) => {
+                self.note_task(partition, None);
                 self.states
                     .borrow_mut()
                     .forget(partition, self.pipeline.state.name.as_str());
@@ -389,7 +400,7 @@ impl RestoreLoop {
                 PendingRequest {
                     request,
                     since: MonotonicTimer::start(),
-                    unusable_since: None,
+                    backoff: None,
                     reported: None,
                 },
             );
@@ -404,8 +415,8 @@ impl RestoreLoop {
         answer: &impl Fn(BackgroundResult),
     ) -> Option<PendingRequest> {
         if asked
-            .unusable_since
-            .is_some_and(|since| since.elapsed() < REREAD_BACKOFF)
+            .backoff
+            .is_some_and(|(since, backoff)| since.elapsed() < backoff)
         {
             return Some(asked);
         }
@@ -426,15 +437,8 @@ impl RestoreLoop {
                 return None;
             }
         };
-        asked.unusable_since = matches!(
-            why,
-            Some(
-                BackgroundResult::Unusable { .. }
-                    | BackgroundResult::PastEnd(_)
-                    | BackgroundResult::Torn(_)
-            )
-        )
-        .then(MonotonicTimer::start);
+        let backoff = why.as_ref().and_then(backoff_after);
+        asked.backoff = backoff.map(|backoff| (MonotonicTimer::start(), backoff));
         let is_due =
             |why: &BackgroundResult| asked.reported != Some(report_key(why)) || has_note(why);
         if let Some(why) = why.filter(is_due) {
@@ -597,6 +601,21 @@ impl RestoreLoop {
     fn log(&self, topic: &TopicName, partition: Partition) -> Result<Range<Offset>, KafkaError> {
         offsets::log(&self.stable()?.0, topic, partition, self.timeout.get())
     }
+}
+
+/// The time until a stuck request is attempted again.
+fn backoff_after(why: &BackgroundResult) -> Option<Duration> {
+    if let BackgroundResult::Growing { wait, .. } = why {
+        return Some(match wait {
+            GrowthWait::Closed => CLOSED_BACKOFF,
+            GrowthWait::New | GrowthWait::Partitions(_) => NEW_TASK_BACKOFF,
+        });
+    }
+    let is_unusable = matches!(
+        why,
+        BackgroundResult::Unusable { .. } | BackgroundResult::PastEnd(_) | BackgroundResult::Torn(_)
+    );
+    is_unusable.then_some(REREAD_BACKOFF)
 }
 
 /// Returns the key that deduplicates reports about a pending request.

@@ -167,7 +167,8 @@ fn version(release: Option<Release>, protocol: Protocol) -> Finding {
     }
 }
 
-fn acls(AclReport { missing, unchecked }: AclReport) -> Vec<Finding> {
+fn acls(report: AclReport) -> Vec<Finding> {
+    let AclReport { missing, without_alter, unchecked } = report;
     let hint = "`redrive acls --role worker` lists the ACLs to grant";
     let failed = |MissingAcl {
                       operation,
@@ -180,6 +181,13 @@ fn acls(AclReport { missing, unchecked }: AclReport) -> Vec<Finding> {
             .hint(hint)
     };
     let mut findings: Vec<_> = missing.into_iter().map(failed).collect();
+    if !without_alter.is_empty() {
+        let text = format!(
+            "the principal lacks ALTER on {}, so a source that gains partitions needs `redrive topics grow`",
+            without_alter.join(", ")
+        );
+        findings.push(Check::Acls.warning(text).hint(hint));
+    }
     if !unchecked.is_empty() {
         let unchecked = unchecked.join(", ");
         findings.push(Check::Acls.skipped(format_args!(

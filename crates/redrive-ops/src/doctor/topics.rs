@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Check, Finding};
 use redrive_core::text::count::counted;
-use redrive_kafka::admin::plan::{MAX_MESSAGE_BYTES, Raise, TopicAction, TopicPlan};
+use redrive_kafka::admin::plan::{MAX_MESSAGE_BYTES, Raise, TopicAction, TopicPlan, format_held};
 use redrive_kafka::restore::deployment::{ChangeVerdict, Deployment};
 use redrive_topology::model::Topology;
 
@@ -24,7 +24,7 @@ pub(super) fn findings(topology: &Topology, plan: &TopicPlan) -> Vec<Finding> {
                 APPLY,
             ),
             TopicAction::Hold { from, to } => {
-                let (text, hint) = step.format_held(*from, *to);
+                let (text, hint) = format_held(*from, *to);
                 add(&text, hint);
             }
             TopicAction::Refuse(problems) => {

@@ -181,7 +181,7 @@ fn describe(by: BlockedBy, worker: &Worker, now: Monotonic) -> String {
         }
         BlockedBy::Registry => "has tasks that wait for the schema registry".to_owned(),
         BlockedBy::Partitions => {
-            "has tasks that wait: redrive's internal topics have too few partitions".to_owned()
+            "cannot follow the growth of its source".to_owned()
         }
         BlockedBy::Output
         | BlockedBy::StaleOutput

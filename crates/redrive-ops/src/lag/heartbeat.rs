@@ -290,6 +290,9 @@ pub struct TaskHeartbeat {
     pub stood: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub restoring: bool,
+    /// Whether the task, or its source, waits for the next round of a growth.
+    #[serde(skip_serializing_if = "is_default")]
+    pub growing: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub on_trial: bool,
     #[serde(skip_serializing_if = "is_default")]

@@ -146,6 +146,8 @@ pub struct PipelineLag {
     pub paused: Vec<Paused>,
     pub blocked: Vec<Blocked>,
     pub restoring: Vec<i32>,
+    /// Tasks that wait for their keys to move, after the source has gained partitions.
+    pub growing: Vec<i32>,
     /// Tasks that handle records one at a time to find a poison pill that crashes the process.
     pub on_trial: Vec<i32>,
     pub workers: Vec<WorkerReport>,

@@ -351,7 +351,12 @@ fn stalled(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
     let (seconds, place) = worst_of(lane_partitions(lag), |place| {
         stood(place, STALLED + inputs.long_call)
     })?;
-    let cause = if lag.restoring.is_empty() {
+    let cause = if !lag.growing.is_empty() {
+        format!(
+            "waiting for the growth of the source: {}; see the log of the worker that owns task 0",
+            named(&lag.growing)
+        )
+    } else if lag.restoring.is_empty() {
         "a call hangs, or transactions fail".to_owned()
     } else {
         format!("still restoring: {}", named(&lag.restoring))
@@ -529,6 +534,9 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
     }
     if !lag.restoring.is_empty() {
         reason.push_str(&format!("; restoring {}", named(&lag.restoring)));
+    }
+    if !lag.growing.is_empty() {
+        reason.push_str(&format!("; moving the keys of {}", named(&lag.growing)));
     }
     let next = if waits_for_paused_tenant(lag) {
         resume_arguments(&lag.pipeline)

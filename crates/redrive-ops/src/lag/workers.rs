@@ -20,7 +20,6 @@ use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::OffsetSnapshot;
-use redrive_kafka::admin::plan::HOLD_HINT;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_telemetry::blocked::{BlockedBy, unread};
 use redrive_topology::model::Pipeline;
@@ -177,7 +176,8 @@ impl<'a> LiveWorkers<'a> {
             paused: self.paused(reading),
             blocked: self.blocked(pipeline, reading),
             cases: cases::of(self, pipeline, reading, now),
-            restoring: those(|news| news.restoring),
+            restoring: those(|news| news.restoring && !news.growing),
+            growing: those(|news| news.growing),
             on_trial: those(|news| news.on_trial),
             workers: self.workers.iter().map(worker).collect(),
             together: self
@@ -345,8 +345,9 @@ impl<'a> LiveWorkers<'a> {
             (None, _) => Some((by?, format!("there is no topic `{topic}`"))),
             (Some(count), None) if count < tasks => {
                 let mut why = format!("`{topic}` has {count} of the source's {tasks} partitions");
-                if pipeline.policy.order.keeps_state() && pipeline.policy.sources.is_none() {
-                    why = format!("{why}; {HOLD_HINT}");
+                if pipeline.policy.sources.is_none() {
+                    let name = &pipeline.name;
+                    why = format!("{why}; if no worker adds them: redrive topics grow {name}");
                 }
                 Some((BlockedBy::Partitions, why))
             }
@@ -391,7 +392,7 @@ fn describe(by: BlockedBy) -> String {
         BlockedBy::PositionsStale => {
             "the group's offsets expired, or were deleted or reset after a crash, and an operator must accept repeated calls"
         }
-        BlockedBy::Partitions => "the source has more partitions than redrive's own topics",
+        BlockedBy::Partitions => "the workers cannot follow the growth of the source",
         BlockedBy::Broker => "a worker reaches no broker",
         BlockedBy::MemberName => "another process holds their worker's group member name",
         BlockedBy::Held => "too many blocked keys or held records, so the source is paused",

@@ -116,11 +116,13 @@ pub enum TaskState {
     Running,
     /// The task is finishing in-flight work before it is revoked.
     Leaving,
+    /// The task, or its source, waits for the next round of a growth.
+    Growing,
 }
 
 impl TaskState {
     /// All variants.
-    pub const ALL: [Self; 3] = [Self::Restoring, Self::Running, Self::Leaving];
+    pub const ALL: [Self; 4] = [Self::Restoring, Self::Running, Self::Leaving, Self::Growing];
 
     /// Returns the metric label.
     pub const fn as_str(self) -> &'static str {
@@ -128,6 +130,7 @@ impl TaskState {
             Self::Restoring => "restoring",
             Self::Running => "running",
             Self::Leaving => "leaving",
+            Self::Growing => "growing",
         }
     }
 }

@@ -21,7 +21,7 @@ pub(super) enum BlockedScope {
     Part(Part),
     /// Everything except control responses, until an operator accepts duplicates.
     Positions,
-    /// The whole task, until the internal topics have as many partitions as the source.
+    /// The growth that the owner of the task leads, until an operator acts.
     Partitions,
     /// The source, until held records are released.
     Source,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rdkafka::consumer::Consumer;
 
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
-use crate::admin::topic_spec;
+use crate::admin::{acl, topic_spec};
 use crate::client::error::AdminError;
 use crate::client::offsets::topic_names;
 use crate::client::raw::authorization::{self, Authorized, Resource};
@@ -17,6 +17,8 @@ use redrive_topology::model::Topology;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclReport {
     pub missing: Vec<MissingAcl>,
+    /// The topics to which a worker cannot add partitions. It needs that only when the source grows.
+    pub without_alter: Vec<String>,
     /// The resources for which the brokers report no permissions, or that do not exist yet.
     pub unchecked: Vec<String>,
 }
@@ -33,6 +35,7 @@ pub struct MissingAcl {
 enum Operation {
     Read,
     Write,
+    Alter,
 }
 
 impl ClusterProbe<'_> {
@@ -52,7 +55,7 @@ impl ClusterProbe<'_> {
                 Resource::Group(name) => format!("group `{name}`"),
             };
             let authorized = self.authorized(resource)?;
-            let Authorized::Operations { read, write } = authorized else {
+            let Authorized::Operations { read, write, alter } = authorized else {
                 report.unchecked.push(name);
                 continue;
             };
@@ -60,6 +63,10 @@ impl ClusterProbe<'_> {
                 let (operation, is_allowed) = match operation {
                     Operation::Read => ("READ", read),
                     Operation::Write => ("WRITE", write),
+                    Operation::Alter => {
+                        report.without_alter.extend((!alter).then(|| name.clone()));
+                        continue;
+                    }
                 };
                 if !is_allowed {
                     let resource = name.clone();
@@ -107,6 +114,11 @@ fn needed<'a>(
         let restored = [&pipeline.state, &pipeline.cases, &topology.bulletins];
         for topic in lanes.chain(restored.map(|topic| &topic.name)) {
             add(Resource::Topic(topic.as_str()), Operation::Read);
+        }
+        if pipeline.policy.sources.is_none() {
+            for topic in acl::created(pipeline) {
+                add(Resource::Topic(topic.as_str()), Operation::Alter);
+            }
         }
         let others = [&pipeline.replay, &topology.audit, &topology.bulletins];
         for topic in topic_spec::written(pipeline).chain(others.map(|topic| &topic.name)) {

@@ -24,6 +24,7 @@ pub(crate) enum Authorized {
     Operations {
         read: bool,
         write: bool,
+        alter: bool,
     },
     /// The resource does not exist, or the brokers do not report the operations.
     Unknown,
@@ -136,6 +137,7 @@ fn classify(
     let of = |operations: &[Operation]| Authorized::Operations {
         read: operations.contains(&Operation::RD_KAFKA_ACL_OPERATION_READ),
         write: operations.contains(&Operation::RD_KAFKA_ACL_OPERATION_WRITE),
+        alter: operations.contains(&Operation::RD_KAFKA_ACL_OPERATION_ALTER),
     };
     match code {
         // A successful request proves DESCRIBE, so an empty list is not an answer.

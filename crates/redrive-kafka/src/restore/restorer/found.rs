@@ -3,7 +3,7 @@
 use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
 use crate::restore::last_commit::Tear;
-use crate::restore::restorer::RestoreProgress;
+use crate::restore::restorer::{GrowthWait, RestoreProgress};
 use crate::restore::source_check::Sources;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::deferred::DeferredLoad;
@@ -62,13 +62,14 @@ pub enum BackgroundResult {
     SourceScan(Box<SourceScan>),
     /// The next waiting records of a lane.
     RetryScan(Box<RetryScan>),
-    /// The task cannot start, because redrive's own topics have fewer partitions than the source.
-    /// Reported once; the request stays pending.
-    TooFewPartitions {
+    /// The task starts after the next round of a growth. Reported once; the request stays pending.
+    Growing {
         partition: Partition,
-        /// The affected topics and their partition counts.
-        detail: String,
+        wait: GrowthWait,
     },
+    /// Sent to the owner of the first task, every few seconds while it must lead a growth, and once after
+    /// that.
+    Growth { is_needed: bool },
     /// A task's state is unusable. Reported once; the request stays pending.
     Unusable {
         partition: Partition,

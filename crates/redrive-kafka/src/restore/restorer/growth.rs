@@ -10,16 +10,13 @@ use crate::client::raw::DescribedTopic;
 use crate::reader::range_reader::RangeReader;
 use crate::restore::committed::{self, Committed};
 use crate::restore::entries::NotRead;
-use crate::restore::restorer::RestoreLoop;
+use crate::restore::restorer::{FIRST_TASK, RestoreLoop};
 use redrive_core::config::policy::OrderKey;
 use redrive_core::config::tenant::Tenant;
-use redrive_core::record::position::{InitialPartitionCount, Partition};
+use redrive_core::record::position::{InitialPartitionCount, Offset, Partition};
 use redrive_core::state::deferred::{SourceId, StoredDeferrals};
 use redrive_core::state::repartition::{Placed, PlacementCheck};
 use redrive_core::state::{Pause, StateEntry};
-
-/// Requests to pause go to all tasks, so the first stands for all.
-const FIRST_TASK: Partition = Partition(0);
 
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
@@ -58,6 +55,35 @@ impl RestoreLoop {
         Ok(Some(PlacementCheck::new(started, count, placed)))
     }
 
+    /// The count in the state of the first task, if the group has lost its commit mark. Without it, a new
+    /// task of an ordered pipeline would count as an initial one, and start without its keys.
+    pub(super) fn initial_partitions_in_state(
+        &self,
+        task: Partition,
+    ) -> Result<Option<InitialPartitionCount>, NotRead> {
+        let pipeline = &self.pipeline;
+        if task == FIRST_TASK || !pipeline.policy.order.keeps_state() {
+            return Ok(None);
+        }
+        let topic = &pipeline.state.name;
+        let first = Committed::fetch(&self.session, pipeline, FIRST_TASK, self.timeout.get())?;
+        if first.mark.is_some() || self.log(topic, FIRST_TASK)?.is_empty() {
+            return Ok(None);
+        }
+        let mut initial = None;
+        self.read_first_task(|_, key, value| {
+            if let Ok(StateEntry::Position {
+                position: Some(position),
+                ..
+            }) = StateEntry::read(key, value)
+            {
+                initial = Some(position.founding);
+            }
+        })
+        .map_err(|error| NotRead::Yet(error.to_string()))?;
+        Ok(initial)
+    }
+
     /// The pauses that operators have asked for before a new task could receive requests.
     pub(super) fn inherited_pauses(&self, task: Partition) -> Result<Pauses, NotRead> {
         let timeout = self.timeout.get();
@@ -76,22 +102,33 @@ impl RestoreLoop {
     }
 
     fn read_pauses(&self) -> Result<Pauses, OpsError> {
-        let reader = RangeReader::open(&self.kafka, &self.pipeline, Isolation::Committed)?;
-        let ranges = reader.committed_ranges(&self.pipeline.state.name, &[FIRST_TASK])?;
         let mut task = None;
         let mut deferrals = StoredDeferrals::default();
-        reader.read(&ranges, |_, record| {
-            let key = record.key.as_deref();
-            let value = record.value.as_deref();
-            match StateEntry::read(key, value) {
-                Ok(StateEntry::Pause(pause)) => task = pause,
-                Ok(StateEntry::PausedTenants) => deferrals.take(record.offset, key, value),
-                Ok(_) | Err(_) => {}
-            }
-            ControlFlow::Continue(())
+        self.read_first_task(|offset, key, value| match StateEntry::read(key, value) {
+            Ok(StateEntry::Pause(pause)) => task = pause,
+            Ok(StateEntry::PausedTenants) => deferrals.take(offset, key, value),
+            Ok(_) | Err(_) => {}
         })?;
         let source = SourceId::new(&self.pipeline.source, None);
         let tenants = deferrals.restore(source, None).paused;
         Ok(Pauses { task, tenants })
+    }
+
+    /// Passes the offset, key and value of each state entry to `each`.
+    fn read_first_task(
+        &self,
+        mut each: impl FnMut(Offset, Option<&[u8]>, Option<&[u8]>),
+    ) -> Result<(), OpsError> {
+        let reader = RangeReader::open(&self.kafka, &self.pipeline, Isolation::Committed)?;
+        let ranges = reader.committed_ranges(&self.pipeline.state.name, &[FIRST_TASK])?;
+        reader.read(&ranges, |_, record| {
+            each(
+                record.offset,
+                record.key.as_deref(),
+                record.value.as_deref(),
+            );
+            ControlFlow::Continue(())
+        })?;
+        Ok(())
     }
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
 use crate::client::raw::DescribedTopic;
 use crate::fail_point;
 use crate::restore::committed::Committed;
 use crate::restore::comparison::{Comparison, Owner};
-use crate::restore::entries::{NotRead, RestoredState};
+use crate::restore::entries::{GrowthWait, NotRead, RestoredState};
 use crate::restore::last_commit::{LastCommit, Tear};
+use crate::restore::restorer::growth_watch::FirstTask;
 use crate::restore::restorer::lane_starts::LaneStarts;
 use crate::restore::restorer::stored_task::StoredTask;
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, RestoreLoop, not_yet};
@@ -36,6 +36,23 @@ impl RestoreLoop {
                     detail,
                 }))
             }
+            // Only an operator adds tasks to a pipeline with `sources`.
+            Err(NotRead::Growing(wait)) if self.pipeline.policy.sources.is_some() => {
+                let detail = format!(
+                    "{wait}; unless it is still running, stop the workers and run `redrive topics grow`"
+                );
+                Ok(AttemptOutcome::Stuck(BackgroundResult::Unusable {
+                    partition,
+                    detail,
+                }))
+            }
+            Err(NotRead::Growing(wait)) => {
+                self.note_task(partition, Some(FirstTask::CLOSED));
+                Ok(AttemptOutcome::Stuck(BackgroundResult::Growing {
+                    partition,
+                    wait,
+                }))
+            }
             Err(NotRead::Never(ClientError::Call { source, .. })) => Ok(not_yet(&source)),
             Err(NotRead::Never(error)) => Err(error),
         }
@@ -44,18 +61,13 @@ impl RestoreLoop {
     fn restored(&self, partition: Partition, epoch: Epoch) -> Result<AttemptOutcome, NotRead> {
         self.check_ready(partition, epoch)?;
         let committed = self.committed(partition)?;
+        if let Some(mark) = committed.mark {
+            self.note_task(partition, Some(FirstTask::restoring(mark)));
+        }
         let lanes: Vec<Lane> = self.pipeline.policy.topic_lanes().collect();
         let (topics, short) = self.topics_for(partition, &lanes)?;
-        if let Some(detail) = short {
-            if self.pipeline.policy.order.keeps_state() {
-                return Err(NotRead::Unusable(format!(
-                    "the source has grown, and {detail}; {HOLD_HINT}"
-                )));
-            }
-            return Ok(AttemptOutcome::Stuck(BackgroundResult::TooFewPartitions {
-                partition,
-                detail,
-            }));
+        if let Some(topics) = short {
+            return Err(NotRead::Growing(GrowthWait::Partitions(topics)));
         }
         // This comes first, so that the state is read after any repair by the previous owner.
         let unchecked = match self.last_commit(partition, epoch, committed.source_metadata())? {
@@ -97,6 +109,7 @@ impl RestoreLoop {
         let new_key = state
             .settings
             .change_to(&self.topology.settings, Setting::Key);
+        let placed = state.placed;
         let (mut stored, mut task) = StoredTask::open(self, partition, committed, topics, state)?;
         if let (Some(mark), Some(_)) = (&mut task.mark, new_key) {
             // Calls under another order key would not update the tails.
@@ -111,6 +124,8 @@ impl RestoreLoop {
         for warning in stored.warnings(&task).into_iter().chain(starts.warnings) {
             warning.tell(&self.pipeline.name, partition);
         }
+        let found = FirstTask::restored(task.initial_partitions, placed);
+        self.note_task(partition, Some(found));
         let restored = BackgroundResult::Task {
             task: RestoredTask {
                 partition,

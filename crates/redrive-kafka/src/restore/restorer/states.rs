@@ -20,7 +20,7 @@ use crate::client::offsets;
 use crate::client::retried;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::reader::cursor::{Cursor, Span, Step};
-use crate::restore::entries::{Entries, NotRead, RestoredState};
+use crate::restore::entries::{Entries, GrowthWait, NotRead, RestoredState};
 use crate::restore::restorer::TRY;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::position::{Epoch, Offset, Partition, TopicName};
@@ -81,6 +81,8 @@ enum ReadState {
     Waits,
     Reads,
     Ended,
+    /// The entries so far close the task. The read continues when the log has grown.
+    Closed,
     /// The batch at `next` cannot be read.
     Corrupt,
 }
@@ -122,6 +124,7 @@ impl StateReader {
             ReadState::Waits => self.begin((kafka, pipeline), partition, timeout),
             ReadState::Reads => Err(NotRead::Yet(reading.progress_message(topic, partition))),
             ReadState::Ended => self.take(pipeline, partition),
+            ReadState::Closed => self.resume((kafka, pipeline), partition, timeout),
             ReadState::Corrupt => {
                 let offset = reading.next;
                 self.forget(partition, topic);
@@ -296,22 +299,61 @@ impl StateReader {
         }
         clients.begun.insert(partition);
         // The end may lie within a transaction, and compaction may replace an entry with a later one.
-        let span = Span::new(
-            (pipeline.state.name.clone(), partition),
-            Offset(0)..reading.end,
-        );
-        let span = span.at_log_start().until_log_end();
-        clients.cursor.add(&clients.reader.0, vec![span])?;
+        let place = (pipeline.state.name.clone(), partition);
+        let span = match reading.next {
+            Offset(0) => Span::new(place, Offset(0)..reading.end).at_log_start(),
+            next => Span::new(place, next..reading.end),
+        };
+        clients
+            .cursor
+            .add(&clients.reader.0, vec![span.until_log_end()])?;
         reading.stage = ReadState::Reads;
         Err(NotRead::Yet(reading.progress_message(topic, partition)))
     }
 
-    /// Removes a finished read and returns its state.
+    /// Reads what was written to the partition of a closed task since the last read.
+    fn resume(
+        &mut self,
+        (kafka, pipeline): (&Kafka, &Pipeline),
+        partition: Partition,
+        timeout: Duration,
+    ) -> Result<RestoredState, NotRead> {
+        let topic = &pipeline.state.name;
+        let clients = self.clients(kafka, pipeline)?;
+        let log = offsets::log(&clients.uncommitted.0, topic, partition, timeout);
+        let Some(reading) = self.readings.get_mut(&partition) else {
+            return Err(NotRead::Yet(String::new()));
+        };
+        // A read continues to the end of the log, which may be past the end that it began with.
+        let known = reading.end.max(reading.next);
+        match log {
+            Ok(log) if log.end == known => Err(NotRead::Growing(GrowthWait::Closed)),
+            Ok(log) if log.end > known => {
+                reading.end = log.end;
+                reading.begun = MonotonicTimer::start();
+                reading.stage = ReadState::Waits;
+                self.begin((kafka, pipeline), partition, timeout)
+            }
+            // The topic may have been recreated.
+            Ok(_) | Err(_) => {
+                self.forget(partition, topic.as_str());
+                Err(NotRead::Growing(GrowthWait::Closed))
+            }
+        }
+    }
+
+    /// Removes a finished read and returns its state, unless the task is closed.
     fn take(
         &mut self,
         pipeline: &Pipeline,
         partition: Partition,
     ) -> Result<RestoredState, NotRead> {
+        if let Some(reading) = self.readings.get_mut(&partition)
+            && reading.entries.is_closed()
+        {
+            reading.stage = ReadState::Closed;
+            return Err(NotRead::Growing(GrowthWait::Closed));
+        }
         let Some(PartitionRestore { entries, .. }) = self.readings.remove(&partition) else {
             return Err(NotRead::Yet(String::new()));
         };

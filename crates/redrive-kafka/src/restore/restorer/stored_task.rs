@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::plan::HOLD_HINT;
 use crate::client::raw::DescribedTopic;
 use crate::restore::committed::Committed;
-use crate::restore::entries::{NotRead, Positions, RestoredState};
+use crate::restore::entries::{GrowthWait, NotRead, Positions, RestoredState};
 use crate::restore::restorer::RestoreLoop;
 use crate::restore::restorer::growth::Pauses;
 use redrive_core::record::position::{InitialPartitionCount, Lane, Partition};
@@ -140,7 +139,7 @@ impl<'a> StoredTask<'a> {
         position.filter(|position| position.topic != policy.source)
     }
 
-    /// `topics grow` writes a lone source position for a partition that has never run.
+    /// A growth writes a lone source position for a partition that has never run.
     pub(super) fn has_never_run(&self) -> bool {
         self.committed.mark.is_none() && self.positions.len() <= 1
     }
@@ -187,7 +186,10 @@ impl<'a> StoredTask<'a> {
             (None, Some(position)) if self.old_source().is_none() || keeps_state => {
                 Ok(position.founding)
             }
-            (None, _) => self.restorer.initial_partitions().map_err(NotRead::Never),
+            (None, _) => match self.restorer.initial_partitions_in_state(self.partition)? {
+                Some(initial) => Ok(initial),
+                None => self.restorer.initial_partitions().map_err(NotRead::Never),
+            },
         }
     }
 
@@ -207,9 +209,7 @@ impl<'a> StoredTask<'a> {
             && !initial.includes(partition)
             && !is_given;
         if is_new && self.restorer.pipeline.policy.order.keeps_state() && !barrier.is_placed {
-            return Err(NotRead::Unusable(format!(
-                "partition `{partition}` is new, and other tasks have its keys; {HOLD_HINT}"
-            )));
+            return Err(NotRead::Growing(GrowthWait::New));
         }
         Ok(())
     }

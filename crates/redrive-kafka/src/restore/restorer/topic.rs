@@ -165,6 +165,10 @@ impl RestoreLoop {
                         asked_by: None,
                     });
                 }
+                match self.check_growth(&topics) {
+                    Ok(report) => report.into_iter().for_each(answer),
+                    Err(error) => retried::log("check for a growth", &error),
+                }
                 self.watched
                     .borrow_mut()
                     .changes(topics)

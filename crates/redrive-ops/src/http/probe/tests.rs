@@ -122,7 +122,7 @@ fn tasks_that_wait_for_the_same_command_note_it_once() {
     }
     assert_eq!(
         ready(&health.snapshot(), at(100)).to_string(),
-        "ok\nworker `payments/0` has tasks that wait: redrive's internal topics have too few partitions\n\
+        "ok\nworker `payments/0` cannot follow the growth of its source\n\
          hint: redrive topics apply\n"
     );
 }

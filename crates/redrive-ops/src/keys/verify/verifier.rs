@@ -48,7 +48,7 @@ pub enum StateProblem {
     Misfit { key: KeyHash, place: EntryPosition },
     /// A stopped key, although the guard is not `strict`.
     Stopped { key: KeyHash, place: EntryPosition },
-    /// An unfinished `topics grow`.
+    /// An unfinished round of a growth.
     Growing { place: EntryPosition },
     /// A held record of a key whose version sequence has not started.
     Uncounted {
@@ -104,7 +104,7 @@ impl StateProblem {
                 "its task cannot start: run with `guard = \"strict\"` until its case is replayed or closed"
             }
             Self::Growing { .. } => {
-                "its task cannot start: unless `redrive topics grow` still runs, run it again"
+                "its task starts once a worker or `redrive topics grow` has moved the keys"
             }
             Self::Passed { .. } => {
                 "it is resolved as stale or duplicate when its task runs; verify again after a worker has run"

@@ -327,6 +327,7 @@ impl World {
                 ["block-all", by] => self.worker.blocked = vec![by.to_owned()],
                 ["trip", why] => (self.worker.open, self.worker.breaker) = (true, why.to_owned()),
                 ["restore"] => self.task("0").restoring = true,
+                ["growing"] => self.task("0").growing = true,
                 ["revoke"] => drop(self.worker.tasks.remove(&1)),
                 ["go-on"] => {
                     self.worker = Heartbeat {
