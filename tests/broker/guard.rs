@@ -303,36 +303,6 @@ fn a_state_entry_in_a_newer_format_blocks_its_task_until_it_is_deleted() {
     assert_eq!(process.end().code(), Some(0));
 }
 
-#[test]
-fn topics_apply_refuses_to_grow_a_guarded_pipeline_and_existing_tasks_continue() {
-    let kafka = Kafka::shared();
-    let draft = TopologyBuilder::new(kafka, 1).order(GUARD).tiers(&["1s"]);
-    let topology = draft.create(kafka);
-    let source = pipeline(&topology).source.as_str();
-    kafka.grow(source, 2);
-    eventually("the source has grown", || {
-        !draft.topics("plan", kafka).status.success()
-    });
-
-    let planned = draft.topics("apply", kafka);
-    let stdout = String::from_utf8_lossy(&planned.stdout).into_owned();
-    assert_eq!(planned.status.code(), Some(2), "{planned:?}");
-    assert!(
-        stdout.contains("its source has 2: keys may have moved"),
-        "{stdout}"
-    );
-    let process = Binary::run(&draft.text(kafka), 0);
-    kafka.produce_with_headers(
-        source,
-        Some(0),
-        [(Some(&b"k"[..]), Some(&b"v"[..]), rev("7"))],
-    );
-    eventually("the existing task continues", || {
-        effects(kafka, &topology) == [7]
-    });
-    assert_eq!(process.end().code(), Some(0));
-}
-
 pub(crate) fn rev(version: &str) -> OwnedHeaders {
     OwnedHeaders::new().insert(Header {
         key: "rev",

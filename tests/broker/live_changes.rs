@@ -1,11 +1,13 @@
 //! Changes to a deployment that is not drained first, judged by the handler's rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tokio::runtime::Runtime;
 
@@ -16,17 +18,24 @@ use crate::server::{RecordedRequest, Reply, Server, answer};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
+mod following;
 mod growth;
 mod plan;
 mod settings;
 
 const OFFSET_GUARD: &str = "guard = 'latest'\nversion = 'offset'\nwhile-retrying = 'park'\n";
 const KEYS: u32 = 30;
+/// Further keys, whose first revision always fails.
+const DELAYED: Range<u32> = 200..210;
 
 /// A handler that overwrites the row of a key with the revision in the value.
 #[derive(Default)]
 struct Table {
     rows: Mutex<BTreeMap<u32, u32>>,
+    /// The revisions of each key's successful calls.
+    history: Mutex<BTreeMap<u32, Vec<u32>>>,
+    /// These keys and revisions fail permanently.
+    rejected: Mutex<BTreeSet<(u32, u32)>>,
     /// Every call with this revision fails.
     failing: AtomicU32,
     /// Whether the first attempt of every fifth record fails.
@@ -46,10 +55,16 @@ impl Table {
         let is_unlucky = self.is_flaky.load(Ordering::SeqCst)
             && request.header("redrive-attempt") == Some("1")
             && (key + revision).is_multiple_of(5);
-        if is_unlucky || revision == self.failing.load(Ordering::SeqCst) {
+        if self.rejected.lock().unwrap().contains(&(key, revision)) {
+            return answer(400, &[], b"");
+        }
+        let is_delayed = revision == 1 && DELAYED.contains(&key);
+        if is_unlucky || is_delayed || revision == self.failing.load(Ordering::SeqCst) {
             self.failures.fetch_add(1, Ordering::SeqCst);
             return answer(500, &[], b"");
         }
+        let mut history = self.history.lock().unwrap();
+        history.entry(key).or_default().push(revision);
         self.rows.lock().unwrap().insert(key, revision);
         self.successes.fetch_add(1, Ordering::SeqCst);
         answer(200, &[], &request.body)
@@ -161,7 +176,7 @@ impl Scene {
         eventually("every key has a retry", || {
             let retries = Kafka::shared().read(tier.as_str());
             let keys = retries.iter().map(|retry| &retry.key);
-            u32::try_from(std::collections::BTreeSet::from_iter(keys).len()) == Ok(KEYS)
+            u32::try_from(BTreeSet::from_iter(keys).len()) == Ok(KEYS)
         });
     }
 
@@ -193,7 +208,11 @@ impl Writer<'_> {
             let value = format!("{key} {revision}");
             let key = format!("key-{key}");
             let record = BaseRecord::to(&self.scene.source).key(&key).payload(&value);
-            self.producer.send(record).unwrap();
+            let headers = OwnedHeaders::new().insert(Header {
+                key: "rev",
+                value: Some(&revision.to_string()),
+            });
+            self.producer.send(record.headers(headers)).unwrap();
         }
         self.producer.flush(Duration::from_secs(60)).unwrap();
     }

@@ -251,15 +251,7 @@ fn a_worker_without_a_new_partition_gets_less_of_the_rate_when_the_source_grows(
     let _process = Binary::run(&fixture.text, 0);
     wait_for_rates(&fixture, &[30.0, 30.0]);
     Kafka::shared().grow(fixture.pipeline.source.as_str(), 3);
-    run_until(
-        &fixture,
-        &PAUSE,
-        1,
-        "applied by 2 of 3 tasks\ntask 2  not sent: ",
-    );
-    draft.apply(Kafka::shared());
     wait_for_rates(&fixture, &[20.0, 40.0]);
-    run_until(&fixture, &["status", "--verbose"], 0, "PAUSED");
 }
 
 #[test]

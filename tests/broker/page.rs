@@ -74,7 +74,7 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let draft = draft
         .order("while-retrying = 'park'")
         .key("limits", "{ rate = '50/s' }");
-    draft.create(kafka);
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let source = draft.source_topic();
     let send =
@@ -108,7 +108,7 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     eventually("the pipeline is paused", || {
         redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0)
     });
-    kafka.grow(&source, 2);
-    browser.wait_for_text("Records lost .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
+    kafka.delete(topology.pipelines[0].tiers[0].topic.name.as_str());
+    browser.wait_for_text("Records lost .* Blocked · task 0 .* Paused · task 0 .* ticket OPS-1");
     browser.finish();
 }

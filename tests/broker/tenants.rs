@@ -361,7 +361,6 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     send(&payments, &[("a", ACME), ("e", ACME)]);
     await_deferred(&payments, 2);
     assert_eq!(worker.end().code(), Some(0));
-    let parking = slow.clone().order("while-retrying = 'park'");
     let other = Kafka::shared().topic("other", 1);
     let by_field = slow
         .clone()
@@ -377,14 +376,6 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
         });
         assert_eq!(refused.end().code(), Some(0));
     }
-    let (code, stdout, stderr) = redrive(
-        &parking.text(Kafka::shared()),
-        &["topics", "grow", "--partitioner", "java"],
-    );
-    assert!(
-        code != Some(0) && stdout.contains("has deferred records"),
-        "{stdout}{stderr}"
-    );
 
     payments.change(|_| plain);
     let worker = payments.run(0);

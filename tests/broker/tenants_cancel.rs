@@ -25,13 +25,6 @@ fn apply(payments: &TestPipeline, command: &str) {
 fn the_backlog_of_a_paused_tenant_is_cancelled_only_on_request_and_can_be_replayed() {
     let guarded = draft().order("guard = 'latest'\nversion = 'offset'");
     let payments = TestPipeline::of(&with_tenants(&guarded, ""));
-    let grow = || {
-        redrive(
-            &payments.text,
-            &["topics", "grow", "--partitioner", "java", "--dry-run"],
-        )
-        .1
-    };
     request(&payments, "pause");
     let keys: Vec<_> = (0..BACKLOG).map(|n| n.to_string()).collect();
     let backlog: Vec<_> = keys.iter().map(|key| (key.as_str(), ACME)).collect();
@@ -46,12 +39,6 @@ fn the_backlog_of_a_paused_tenant_is_cancelled_only_on_request_and_can_be_replay
     assert_eq!(
         [&listed["record"], &listed["reason"]],
         ["source/0/7", "deferred"]
-    );
-    let refusal = grow();
-    let count = format!("{BACKLOG} deferred, paused");
-    assert!(
-        refusal.contains(&count) && refusal.contains("`beta`: 1 deferred"),
-        "{refusal}"
     );
     let (code, _, stderr) = for_acme(&payments, "pending cancel --ticket OPS-1 --yes");
     let is_noted = stderr.contains(&format!("left out: {BACKLOG}"));
@@ -70,8 +57,6 @@ fn the_backlog_of_a_paused_tenant_is_cancelled_only_on_request_and_can_be_replay
     );
 
     request(&payments, "resume");
-    let refusal = grow();
-    assert!(!refusal.contains("deferred"), "{refusal}");
     for key in ["0", "7"] {
         apply(
             &payments,

@@ -77,20 +77,8 @@ impl Repartition {
         assert_eq!(process.end().code(), Some(0));
     }
 
-    fn run_until_logged(&self, what: &str, times: usize) {
-        let (process, log) = Binary::run_captured(&self.text, 0);
-        eventually(what, || log.contents().matches(what).count() >= times);
-        assert_eq!(process.end().code(), Some(0));
-    }
-
     fn grow_source(&self, to: usize) {
         Kafka::shared().grow(pipeline(&self.topology).source.as_str(), to);
-        let seen = format!("\"source_partitions\": {to}");
-        eventually("the command sees the new partitions", || {
-            self.run(&["--dry-run", "--output", "json"], None)
-                .1
-                .contains(&seen)
-        });
     }
 
     fn run(&self, args: &[&str], fail: Option<&str>) -> (Option<i32>, String) {
@@ -128,7 +116,7 @@ fn draft(order: &str) -> TopologyBuilder {
 }
 
 #[test]
-fn an_interrupted_repartition_blocks_all_tasks_and_finishing_it_releases_held_records() {
+fn a_worker_finishes_an_interrupted_repartition_and_releases_the_held_records() {
     let draft = draft("guard = \"contiguous\"\nfirst = 1\ngap-timeout = \"30m\"");
 
     let scene = Repartition::new(&draft, ["java", "murmur2_random"], 2_500);
@@ -138,18 +126,16 @@ fn an_interrupted_repartition_blocks_all_tasks_and_finishing_it_releases_held_re
     // The first transaction closes the tasks. The second moves some of the keys.
     assert_eq!(scene.run(&[], Some("before-commit:3=kill")).0, None);
     assert_eq!(scene.run(&[], Some("after-begin=kill")).0, None);
-    scene.run_until_logged("repartitioning has not finished", 3);
     scene.grow_source(5);
-    scene.assert_grow(&[], 1, "still more partitions");
-    scene.assert_grow(&[], 0, "5 partitions");
-    scene.assert_grow(&["--dry-run"], 0, ": moving 0 of 2500 keys");
+    let huge = ["--partitions", "2147483647"];
+    scene.assert_grow(&[&huge[..], &["--dry-run"]].concat(), 2, "must be from");
     scene.send(&["1", "2"]);
     scene.run_until_version("3");
     assert_eq!([scene.outputs("1"), scene.outputs("2")], [2_500; 2]);
 }
 
 #[test]
-fn a_repartition_requires_a_drained_source_and_keeps_the_versions_of_keys_from_values() {
+fn the_versions_of_keys_from_values_move_with_or_without_the_command() {
     let draft = draft("guard = \"latest\"\nkey = { json = \"/id\" }\nco-partitioned = true");
     let draft = draft.protocol("consumer");
     let mut scene = Repartition::new(
@@ -161,36 +147,15 @@ fn a_repartition_requires_a_drained_source_and_keeps_the_versions_of_keys_from_v
     scene.run_until_version("4");
     scene.send(&["6"]);
     scene.grow_source(3);
-    scene.assert_grow(&[], 2, "keys that would move still have unread records");
-    // The tasks stop at the first record that Java's partitioner would have moved.
-    let process = Binary::run(&scene.text, 0);
-    eventually("the worker has joined", || {
-        scene.run(&["--dry-run"], None).0 == Some(1)
-    });
-    scene.assert_grow(&["--settle", "0s"], 0, "3 partitions");
-    eventually("every key has version 6", || scene.outputs("6") == 200);
-    assert_eq!(process.end().code(), Some(0));
+    scene.assert_grow(&["--dry-run"], 1, "nothing is written");
+    scene.assert_grow(&[], 0, "3 partitions");
+    scene.run_until_version("6");
     scene.grow_source(6);
-    let own = pipeline(&scene.topology);
-    for topic in [
-        &own.tiers[0].topic,
-        &own.dead_letter,
-        &own.state,
-        &own.control,
-        &own.cases,
-        &own.replay,
-    ] {
-        Kafka::shared().grow(topic.name.as_str(), 6);
-    }
-    scene.run_until_logged("is new, and other tasks have its keys", 1);
     scene.send(&["5", "7"]);
-    scene.assert_grow(&[], 0, " 0 copied");
     scene.run_until_version("7");
     assert_eq!(scene.outputs("5"), 0);
-    Kafka::shared().produce(own.tiers[0].topic.name.as_str(), Some(1), &[(None, None)]);
-    scene.assert_grow(&[], 2, "records wait: `1` in");
     scene.partitioner[0] = "java";
-    scene.assert_grow(&[], 2, "would not have chosen");
+    scene.assert_grow(&[], 2, "hint: pass `--partitioner librdkafka`");
 }
 
 #[test]
@@ -209,24 +174,16 @@ fn a_new_partition_is_read_from_the_beginning_even_without_group_offsets() {
 }
 
 #[test]
-fn retries_of_keys_that_do_not_move_do_not_block_a_repartition() {
+fn a_new_task_waits_for_its_keys_even_without_group_offsets() {
     let kafka = Kafka::shared();
-    let scene = Repartition::new(
-        &draft("guard = \"latest\""),
-        ["librdkafka", "consistent_random"],
-        0,
-    );
-    let waits = |key: &[u8]| {
-        kafka.produce(
-            pipeline(&scene.topology).tiers[0].topic.name.as_str(),
-            Some(0),
-            &[(Some(key), None)],
-        )
-    };
+    let draft = draft("guard = \"latest\"");
+    let scene = Repartition::new(&draft, ["java", "murmur2_random"], 50);
+    scene.send(&["5"]);
+    scene.run_until_version("5");
     scene.grow_source(4);
-    // CRC-32 maps these keys to partitions 0 and 2 of 4.
-    waits(b"d");
-    scene.assert_grow(&["--dry-run"], 1, "nothing is written");
-    waits(b"e");
-    scene.assert_grow(&["--dry-run"], 2, "records wait: `1` in");
+    draft.apply(kafka);
+    delete_group(kafka, pipeline(&scene.topology));
+    scene.send(&["3", "6"]);
+    scene.run_until_version("6");
+    assert_eq!(scene.outputs("3"), 0);
 }

@@ -1,4 +1,4 @@
-//! `topics grow` moves the keys whose state a release has written.
+//! A worker or `topics grow` moves the keys whose state a release has written.
 
 use std::path::Path;
 
@@ -40,7 +40,6 @@ pub(crate) fn keys_move_after_the_upgrade(released: &Path, current: &Path) {
     current.clone_into(&mut scenario.binary);
     let new = scenario.start_worker(0);
     new.await_tasks("orders");
-    move_keys(&scenario);
     await_version(&scenario, 2);
     drain(&scenario, new);
 }

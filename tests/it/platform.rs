@@ -189,7 +189,7 @@ spec:
       - resource: { type: topic, patternType: literal, name: "orders.done" }
         operations: [Write, Read, DescribeConfigs]
       - resource: { type: topic, patternType: prefix, name: "shop." }
-        operations: [Read, Write, DescribeConfigs]
+        operations: [Read, Write, DescribeConfigs, Alter]
       - resource: { type: group, patternType: prefix, name: "shop." }
         operations: [Read]
       - resource: { type: transactionalId, patternType: prefix, name: "shop." }

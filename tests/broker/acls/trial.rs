@@ -98,7 +98,8 @@ impl Trial {
         if self.role == "worker" {
             self.process(&self.text("worker"))?;
             self.checks_the_session_timeout()?;
-            self.resume(&self.text("worker"))
+            self.resume(&self.text("worker"))?;
+            self.follow_growth(&self.text("worker"))
         } else {
             self.process(&self.text("admin")).unwrap();
             self.operate()
@@ -205,6 +206,24 @@ impl Trial {
         killed.kill();
         let (process, log) = Binary::run_captured(&text, 0);
         handle_one();
+        assert_eq!(process.end().code(), Some(0));
+        let log = log.contents();
+        if log.contains(HINT) { Err(log) } else { Ok(()) }
+    }
+
+    /// Runs a worker on a source that has gained a partition. With `sources`, no topic of redrive grows.
+    fn follow_growth(&self, text: &str) -> Result<(), Symptom> {
+        if self.source_keys.starts_with("sources") {
+            return Ok(());
+        }
+        self.kafka.grow(&self.topic("-in"), 2);
+        // The same member, for the reason that `resume` has.
+        let text = text.replace("'consumer'", "'classic'") + "\nworkers.session-timeout = '5m'";
+        let (process, log) = Binary::run_captured(&text, 0);
+        eventually("the worker adds partitions, or misses an ACL", || {
+            let log = log.contents();
+            log.contains("the growth has finished") || log.contains(HINT)
+        });
         assert_eq!(process.end().code(), Some(0));
         let log = log.contents();
         if log.contains(HINT) { Err(log) } else { Ok(()) }

@@ -77,7 +77,7 @@ fn a_missing_tokens_file_fails_the_hook_before_it_creates_a_topic() {
 }
 
 #[test]
-fn pods_start_after_the_source_gains_partitions() {
+fn a_release_rolls_out_after_the_source_gains_partitions() {
     let kafka = Kafka::shared();
     let draft = draft(kafka).order("guard = \"latest\"\nversion.header = \"rev\"");
     let release = Release::of(&draft.text(kafka), &[], json!({}));
@@ -86,6 +86,7 @@ fn pods_start_after_the_source_gains_partitions() {
     eventually("the plan is not empty", || {
         release.exec(&["topics", "plan"]).code != 0
     });
+    release.hook().assert_exit(0, "done");
     release.until_ready(&release.start(0));
 }
 

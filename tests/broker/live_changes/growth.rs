@@ -1,145 +1,32 @@
-//! The source gains partitions while the workers run.
+//! `topics grow` beside running workers, and the growth of the topics of `sources`.
 
 use std::sync::atomic::Ordering;
-use std::thread;
-use std::time::Duration;
 
 use super::{KEYS, OFFSET_GUARD, Scene, assert_printed};
-use crate::binary::Binary;
 use crate::support::Kafka;
 
 const GROW: &str = "topics grow --settle 1s --partitioner java";
 const JAVA: [&str; 2] = ["java", "murmur2_random"];
 
-/// Each producer has keys of its own, and switches to the new count later than the one before it.
-fn grow_under_load([from, to]: [u8; 2], [flag, partitioner]: [&str; 2], producers: u32) {
-    let scene = Scene::new(from.into(), OFFSET_GUARD);
-    scene.table.is_flaky.store(true, Ordering::SeqCst);
-    let _processes = [scene.run(), Binary::run(&scene.text(), 1)];
-    let old = scene.writer(partitioner, from.into());
-    old.send(0..KEYS, 1);
-    scene.assert_rows(KEYS, 1);
-    Kafka::shared().grow(&scene.source, to.into());
-    let new = scene.writer(partitioner, to.into());
-    let send = |revision: u32| {
-        for producer in 0..producers {
-            let writer = if revision > 3 * (producer + 1) {
-                &new
-            } else {
-                &old
-            };
-            writer.send(
-                (0..KEYS).filter(|key| key % producers == producer),
-                revision,
-            );
-        }
-    };
-    let mut last = 3 * producers + 1;
-    (2..=last).for_each(send);
-    thread::scope(|scope| {
-        let arguments = format!("topics grow --settle 1s --partitioner {flag}");
-        let text = scene.text();
-        let command = scope.spawn(move || super::command(&text, &arguments));
-        // The number of records does not matter, only that some arrive during each step.
-        while !command.is_finished() && last < 40 {
-            last += 1;
-            send(last);
-            thread::sleep(Duration::from_millis(500));
-        }
-        assert_printed(command.join().unwrap(), 0, "all tasks can run");
-    });
-    scene.assert_rows(KEYS * last, last);
-    assert!(scene.table.failures.load(Ordering::SeqCst) >= KEYS * last / 5);
-}
-
-#[test]
-fn two_producers_that_switch_at_different_times_keep_their_order() {
-    grow_under_load([2, 3], JAVA, 2);
-}
-
-#[test]
-fn a_key_that_moves_waits_for_its_retry_and_status_names_the_command() {
-    let scene = Scene::new(2, OFFSET_GUARD);
-    let _process = scene.run();
-    scene.fail_first_revision(2);
-    Kafka::shared().grow(&scene.source, 3);
-    scene.send(3, 2);
-    scene.await_status("redrive topics grow");
-    assert_printed(
-        scene.command(&format!("{GROW} --dry-run")),
-        1,
-        "wait: records wait",
-    );
-    assert!(scene.table.rows.lock().unwrap().is_empty());
-    scene.heal();
-    assert_printed(scene.command(GROW), 0, "all tasks can run");
-    scene.assert_rows(2 * KEYS, 2);
-}
-
 mod full {
     use super::*;
     use crate::process::eventually;
 
-    const LIBRDKAFKA: [&str; 2] = ["librdkafka", "consistent_random"];
-
     #[test]
-    fn from_two_to_three_with_one_java_producer() {
-        grow_under_load([2, 3], JAVA, 1);
-    }
-
-    #[test]
-    fn from_two_to_three_with_one_librdkafka_producer() {
-        grow_under_load([2, 3], LIBRDKAFKA, 1);
-    }
-
-    #[test]
-    fn from_two_to_three_with_two_librdkafka_producers() {
-        grow_under_load([2, 3], LIBRDKAFKA, 2);
-    }
-
-    #[test]
-    fn from_six_to_eight_with_one_java_producer() {
-        grow_under_load([6, 8], JAVA, 1);
-    }
-
-    #[test]
-    fn from_six_to_eight_with_two_java_producers() {
-        grow_under_load([6, 8], JAVA, 2);
-    }
-
-    #[test]
-    fn from_six_to_eight_with_one_librdkafka_producer() {
-        grow_under_load([6, 8], LIBRDKAFKA, 1);
-    }
-
-    #[test]
-    fn from_six_to_eight_with_two_librdkafka_producers() {
-        grow_under_load([6, 8], LIBRDKAFKA, 2);
-    }
-
-    #[test]
-    fn to_a_multiple() {
-        grow_under_load([2, 4], JAVA, 2);
-    }
-
-    #[test]
-    fn keys_that_return_to_their_old_partitions_are_refused_and_listed() {
+    fn the_command_returns_while_keys_with_retries_still_wait() {
         let scene = Scene::new(2, OFFSET_GUARD);
         let _process = scene.run();
-        let old = scene.writer(JAVA[1], 2);
-        old.send(0..KEYS, 1);
-        scene.assert_rows(KEYS, 1);
+        scene.fail_first_revision(2);
         Kafka::shared().grow(&scene.source, 3);
         scene.send(3, 2);
-        scene.await_status("redrive topics grow");
-        old.send(0..KEYS, 3);
-        assert_printed(scene.command(GROW), 2, "so no order is known: `key-");
-        let accepted = scene.command(&format!("{GROW} --accept-misplaced"));
-        assert_printed(accepted, 0, "all tasks can run");
+        assert_printed(scene.command(GROW), 0, "after their unfinished records");
+        assert!(scene.table.rows.lock().unwrap().is_empty());
+        scene.heal();
+        scene.assert_rows(2 * KEYS, 2);
     }
 
     #[test]
-    fn a_producer_that_switches_after_the_command_stops_its_tasks_until_the_next() {
+    fn the_workers_follow_a_producer_that_switches_after_the_command() {
         let scene = Scene::new(2, OFFSET_GUARD);
         let _process = scene.run();
         let old = scene.writer(JAVA[1], 2);
@@ -149,14 +36,12 @@ mod full {
         scene.writer(JAVA[1], 3);
         assert_printed(scene.command(GROW), 0, "all tasks can run");
         old.send(0..KEYS, 2);
-        scene.await_status("is not in the partition of its key");
-        assert_printed(scene.command(GROW), 0, "all tasks can run");
         scene.send(3, 3);
         scene.assert_rows(3 * KEYS, 3);
     }
 
     #[test]
-    fn a_command_that_is_killed_while_the_tasks_are_closed_is_finished_by_the_next() {
+    fn a_command_that_is_killed_while_the_tasks_are_closed_is_finished_by_the_workers() {
         let scene = Scene::new(2, OFFSET_GUARD);
         let _process = scene.run();
         scene.send(2, 1);
@@ -171,7 +56,6 @@ mod full {
             .env("REDRIVE_FAIL_POINT", "before-commit=kill")
             .status();
         assert_eq!(killed.unwrap().code(), None);
-        assert_printed(scene.command(GROW), 0, "all tasks can run");
         scene.assert_rows(2 * KEYS, 2);
     }
 
@@ -259,7 +143,6 @@ mod full {
         assert_printed(scene.command("pause --by ada --yes"), 0, "");
         Kafka::shared().grow(&scene.source, 2);
         scene.send(2, 2);
-        scene.draft.apply(Kafka::shared());
         eventually("both tasks are paused", || {
             let (code, printed) = scene.command("status");
             code == 0 && printed.contains("PAUSED") && !printed.contains("partly")

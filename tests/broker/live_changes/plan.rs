@@ -47,10 +47,10 @@ mod full {
     }
 
     #[test]
-    fn a_pipeline_is_applied_although_another_waits_for_its_growth() {
+    fn a_pipeline_is_applied_although_another_is_refused() {
         let scene = Scene::new(2, OFFSET_GUARD);
-        Kafka::shared().grow(&scene.source, 3);
-        scene.send(3, 1);
+        let topology = scene.draft.compile(Kafka::shared());
+        Kafka::shared().grow(topology.pipelines[0].dead_letter.name.as_str(), 3);
         let both = with_other_pipeline(&scene);
         let applied = command(&both, "topics apply");
         assert_printed(

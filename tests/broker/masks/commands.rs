@@ -204,7 +204,7 @@ impl<'a> Commands<'a> {
                 }
             }));
         }
-        // It would wait for the paused tenant's deferred record.
+        // It would restart the tasks.
         if command.name == "topics grow" {
             words.push("--dry-run".to_owned());
         }

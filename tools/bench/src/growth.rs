@@ -41,8 +41,9 @@ pub(crate) fn of_keys(stage: &Bench) -> Result<Table> {
         let errors = String::from_utf8_lossy(&printed);
         ensure!(ran.status.success(), "`topics grow` failed: {errors}");
         let report: serde_json::Value = serde_json::from_slice(&ran.stdout)?;
-        let moved = report.get("moved").and_then(serde_json::Value::as_u64);
-        ensure!(moved >= Some(100_000), "too few keys have moved: {report}");
+        // The worker may have moved them first, so the command's own count says nothing.
+        let keys = report.get("keys").and_then(serde_json::Value::as_u64);
+        ensure!(keys >= Some(KEYS.into()), "too few keys have state: {report}");
         table.add(&row, Run::from([(Seconds, took.as_secs_f64())]));
         process.end()?;
     }
