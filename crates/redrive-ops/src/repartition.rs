@@ -11,9 +11,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::client::Clocks;
-use redrive_core::record::position::TopicName;
 use redrive_core::state::repartition::{Move, Partitioner};
-use redrive_kafka::admin::plan::{TopicAction, TopicPlan};
 use redrive_kafka::client::error::{AdminError, OpsError};
 use redrive_kafka::operator::control_client::Actor;
 use redrive_topology::model::{Pipeline, Topology};
@@ -28,6 +26,10 @@ pub mod source_topics;
 mod survey;
 mod tasks;
 mod tenants;
+mod unordered;
+
+/// Ends the text of a wait for tasks. Every other wait follows a survey that has succeeded.
+pub const TO_CLOSE: &str = " to close";
 
 /// How often a wait is checked. Each check reads the unfinished records.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -166,8 +168,8 @@ impl RepartitionReport {
     }
 }
 
-/// Repartitions the state of a pipeline that has per-key state or `sources`, or finishes an
-/// interrupted run. `on_wait` gets each new list of what the run waits for.
+/// Grows redrive's own topics and repartitions the state of a pipeline, or finishes an interrupted
+/// run. `on_wait` gets each new list of what the run waits for.
 pub fn run(
     topology: &Topology,
     pipeline: &Pipeline,
@@ -176,24 +178,9 @@ pub fn run(
 ) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
     match pipeline.policy.sources {
         Some(_) => input_topic::run(topology, pipeline, request, on_wait),
-        None => rounds::run(topology, pipeline, request, on_wait),
+        None if pipeline.policy.order.keeps_state() => {
+            rounds::run(topology, pipeline, request, on_wait)
+        }
+        None => unordered::run(topology, pipeline, request),
     }
-}
-
-/// A limit that is too low does not concern the keys.
-fn needs_nothing(plan: &TopicPlan) -> bool {
-    let mut changes = plan.steps().iter().map(|step| &step.change);
-    changes.all(|change| matches!(change, TopicAction::Keep { .. } | TopicAction::Drain { .. }))
-}
-
-/// The partition count of the tasks' source after the plan.
-fn partition_count(plan: &TopicPlan, source: &TopicName) -> Option<NonZeroU32> {
-    let step = plan
-        .steps()
-        .iter()
-        .find(|step| step.topic == source.as_str())?;
-    let TopicAction::Grow { to, .. } = step.change else {
-        return plan.kept(source);
-    };
-    NonZeroU32::new(to.try_into().ok()?)
 }

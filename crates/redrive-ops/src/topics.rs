@@ -6,7 +6,8 @@ use redrive_core::text::count::counted;
 use redrive_kafka::admin::footprint::Footprint;
 use redrive_kafka::admin::offline::SourceSize;
 use redrive_kafka::admin::plan::{
-    MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan, format_drained, format_held,
+    MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan,
+    format_drained, format_held,
 };
 use redrive_kafka::admin::{self, VerifyError};
 use redrive_kafka::client::error::AdminError;

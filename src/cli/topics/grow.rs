@@ -16,7 +16,8 @@ use crate::runtime::clock::Clock;
 use redrive_core::state::repartition::Partitioner;
 use redrive_core::text::count::counted;
 use redrive_ops::repartition::{
-    self, CancelFlag, RepartitionOutcome, RepartitionReport, RepartitionRequest, Until, source_topics,
+    self, CancelFlag, RepartitionOutcome, RepartitionReport, RepartitionRequest, Until,
+    source_topics,
 };
 use redrive_topology::duration;
 use redrive_topology::model::Topology;

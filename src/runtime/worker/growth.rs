@@ -112,7 +112,12 @@ impl GrowthLeader {
         let result = match message {
             GrowthEvent::Waits(wait) => {
                 event::growth::waits(reporter.telemetry(), &wait);
-                return reporter.set_growth_problem(None);
+                // A run waits for tasks to close before it can know whether it gets further than the last.
+                if !wait.ends_with(repartition::TO_CLOSE) {
+                    self.backoff.failures = 0;
+                    reporter.set_growth_problem(None);
+                }
+                return;
             }
             GrowthEvent::Ended(result) => result,
         };

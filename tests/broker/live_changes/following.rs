@@ -224,7 +224,11 @@ mod full {
         if order == STRICT {
             assert_in_order(scene, order, STOPPED, 0..0);
             scene.table.rejected.lock().unwrap().clear();
-            assert_printed(scene.command("dlq replay --all --ticket OPS-1 --yes"), 0, "");
+            assert_printed(
+                scene.command("dlq replay --all --ticket OPS-1 --yes"),
+                0,
+                "",
+            );
         }
         await_revision(scene, STOPPED, LAST);
         let revisions = if order == STRICT { all } else { 2..all.end };
@@ -314,7 +318,10 @@ mod full {
         scene.send(3, 1);
         await_revision(&scene, 0..KEYS, 1);
         let records = kafka.read(&scene.source);
-        let end = records.iter().filter(|record| record.partition == 0).count();
+        let end = records
+            .iter()
+            .filter(|record| record.partition == 0)
+            .count();
         let stops = (0..KEYS).map(|key| (key, 2));
         scene.table.rejected.lock().unwrap().extend(stops);
         kafka.grow(&scene.source, 5);

@@ -36,6 +36,7 @@ mod full {
         scene.writer(JAVA[1], 3);
         assert_printed(scene.command(GROW), 0, "all tasks can run");
         old.send(0..KEYS, 2);
+        scene.assert_rows(2 * KEYS, 2);
         scene.send(3, 3);
         scene.assert_rows(3 * KEYS, 3);
     }

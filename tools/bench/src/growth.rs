@@ -43,7 +43,10 @@ pub(crate) fn of_keys(stage: &Bench) -> Result<Table> {
         let report: serde_json::Value = serde_json::from_slice(&ran.stdout)?;
         // The worker may have moved them first, so the command's own count says nothing.
         let keys = report.get("keys").and_then(serde_json::Value::as_u64);
-        ensure!(keys >= Some(KEYS.into()), "too few keys have state: {report}");
+        ensure!(
+            keys >= Some(KEYS.into()),
+            "too few keys have state: {report}"
+        );
         table.add(&row, Run::from([(Seconds, took.as_secs_f64())]));
         process.end()?;
     }

@@ -248,11 +248,13 @@ impl Brokers {
     }
 
     pub(super) fn grow(&self, topic: &str, to: usize, trial: ValidateOnly) -> ChangeResponse {
-        Ok(match self.send(topic, CreateRequest::Partitions(to), trial)? {
-            // It has that many already, because a worker or a command has added them meanwhile.
-            Err(refusal) if refusal.code == RDKafkaErrorCode::InvalidPartitions => Ok(()),
-            response => response,
-        })
+        Ok(
+            match self.send(topic, CreateRequest::Partitions(to), trial)? {
+                // It has that many already, because a worker or a command has added them meanwhile.
+                Err(refusal) if refusal.code == RDKafkaErrorCode::InvalidPartitions => Ok(()),
+                response => response,
+            },
+        )
     }
 
     /// Raises `max.message.bytes` of a topic, and leaves its other settings unchanged.

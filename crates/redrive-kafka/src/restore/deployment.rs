@@ -171,7 +171,8 @@ impl Findings {
         let policy = &pipeline.policy;
         if entries.is_closed() && policy.sources.is_some() {
             let text = "repartitioning has not finished; unless it is still running, run `redrive topics grow`";
-            self.0.insert((ChangeVerdict::NeedsCommand, text.to_owned()));
+            self.0
+                .insert((ChangeVerdict::NeedsCommand, text.to_owned()));
         } else if entries.is_closed() {
             self.safe(GROWING);
         }

@@ -613,7 +613,9 @@ fn backoff_after(why: &BackgroundResult) -> Option<Duration> {
     }
     let is_unusable = matches!(
         why,
-        BackgroundResult::Unusable { .. } | BackgroundResult::PastEnd(_) | BackgroundResult::Torn(_)
+        BackgroundResult::Unusable { .. }
+            | BackgroundResult::PastEnd(_)
+            | BackgroundResult::Torn(_)
     );
     is_unusable.then_some(REREAD_BACKOFF)
 }

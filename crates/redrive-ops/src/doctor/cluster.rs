@@ -168,7 +168,11 @@ fn version(release: Option<Release>, protocol: Protocol) -> Finding {
 }
 
 fn acls(report: AclReport) -> Vec<Finding> {
-    let AclReport { missing, without_alter, unchecked } = report;
+    let AclReport {
+        missing,
+        without_alter,
+        unchecked,
+    } = report;
     let hint = "`redrive acls --role worker` lists the ACLs to grant";
     let failed = |MissingAcl {
                       operation,

@@ -1,15 +1,15 @@
 //! Adds tasks to a pipeline with `sources`, while no worker runs.
 
+use std::num::NonZeroU32;
+
 use super::progress::Progress;
 use super::survey::Surveyor;
 use super::tasks::{Closure, Tasks};
-use super::{
-    RepartitionError, RepartitionOutcome, RepartitionReport, RepartitionRequest, needs_nothing,
-    partition_count,
-};
+use super::{RepartitionError, RepartitionOutcome, RepartitionReport, RepartitionRequest};
+use redrive_core::record::position::TopicName;
 use redrive_core::state::repartition::{Homes, Layout, Partitioner, opening_entries};
 use redrive_kafka::admin;
-use redrive_kafka::admin::plan::{PlanVerdict, TopicPlan};
+use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
 use redrive_topology::model::{Pipeline, Topology};
 
 struct NewTasks<'a> {
@@ -100,4 +100,22 @@ impl NewTasks<'_> {
             .start(opening_entries(self.tasks.state(), policy, layout, now))?;
         Ok((RepartitionOutcome::Done, report))
     }
+}
+
+/// A limit that is too low does not concern the keys.
+fn needs_nothing(plan: &TopicPlan) -> bool {
+    let mut changes = plan.steps().iter().map(|step| &step.change);
+    changes.all(|change| matches!(change, TopicAction::Keep { .. } | TopicAction::Drain { .. }))
+}
+
+/// The partition count of the tasks' source after the plan.
+fn partition_count(plan: &TopicPlan, source: &TopicName) -> Option<NonZeroU32> {
+    let step = plan
+        .steps()
+        .iter()
+        .find(|step| step.topic == source.as_str())?;
+    let TopicAction::Grow { to, .. } = step.change else {
+        return plan.kept(source);
+    };
+    NonZeroU32::new(to.try_into().ok()?)
 }

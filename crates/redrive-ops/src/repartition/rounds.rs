@@ -9,19 +9,17 @@ use std::time::Duration;
 use super::logs::KafkaLogs;
 use super::progress::Progress;
 use super::tasks::{Closure, Tasks};
-use super::{
-    RepartitionError, RepartitionOutcome, RepartitionReport, RepartitionRequest, Until,
-    needs_nothing, partition_count,
-};
+use super::{RepartitionError, RepartitionOutcome, RepartitionReport, RepartitionRequest, Until};
 use redrive_core::state::repartition::{
     Partitioner, Plan, Planner, PlannerOptions, Refusal, Step, Survey,
 };
 use redrive_core::text::count::counted;
 use redrive_core::time::{Monotonic, format_duration};
 use redrive_kafka::admin;
-use redrive_kafka::admin::plan::PlanVerdict;
 use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::error::{AdminError, OpsError};
 use redrive_kafka::reader::range_reader::RangeReader;
+use redrive_telemetry::event::acl_hint;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// The default `metadata.max.age.ms` of the Java client, and the refresh interval of librdkafka.
@@ -31,6 +29,11 @@ const METADATA_AGE: Duration = Duration::from_secs(300);
 /// tasks have limits, all keys wait for the next round. Afterwards, a round interrupts the healthy keys.
 const PAUSE_WITH_LIMITS: (Duration, u32) = (Duration::from_secs(1), 1);
 const PAUSE_WITHOUT_LIMITS: (Duration, u32) = (Duration::from_secs(2), 5);
+/// The pause that leaves a round to another run, which has fenced this one. It grows with each
+/// failed round.
+const PAUSE_WHEN_FENCED: Duration = Duration::from_secs(3);
+/// A run fails once this many rounds in a row could not be written.
+const MOST_FAILED_ROUNDS: u32 = 5;
 /// How soon a pause ends after a cancellation.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -43,6 +46,7 @@ struct Rounds<'a> {
     report: RepartitionReport,
     /// The partition count that redrive's own topics are known to have.
     own_partitions: Option<u32>,
+    failed_rounds: u32,
 }
 
 /// Why a run ends before it is done.
@@ -79,6 +83,7 @@ pub(super) fn run(
         progress: Progress::new(on_wait),
         report: RepartitionReport::default(),
         own_partitions: None,
+        failed_rounds: 0,
     };
     let outcome = match rounds.run() {
         Ok(outcome) => outcome,
@@ -93,7 +98,25 @@ pub(super) fn run(
 }
 
 impl Rounds<'_> {
+    /// A worker and the command may both run. Neither starts over when the other fences it, or both could
+    /// wait for the producers for ever.
     fn run(&mut self) -> Result<RepartitionOutcome, Interruption> {
+        loop {
+            match self.run_until_fenced() {
+                Err(Interruption::Failed(error))
+                    if may_be_fenced(&error) && self.failed_rounds < MOST_FAILED_ROUNDS =>
+                {
+                    self.failed_rounds += 1;
+                    self.pause(PAUSE_WHEN_FENCED * self.failed_rounds)?;
+                    self.tasks =
+                        Tasks::open(self.tasks.topology(), self.tasks.pipeline(), self.request)?;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn run_until_fenced(&mut self) -> Result<RepartitionOutcome, Interruption> {
         loop {
             let began = self.now();
             self.tasks.refresh()?;
@@ -162,6 +185,7 @@ impl Rounds<'_> {
         let now = (self.request.clocks)().wall;
         self.tasks
             .start(plan.opening_entries(state, &self.tasks.pipeline().policy, now))?;
+        self.failed_rounds = 0;
         plan.step = Step::Wait;
         Ok(plan)
     }
@@ -231,16 +255,8 @@ impl Rounds<'_> {
         if self.own_partitions >= Some(self.report.partitions) {
             return Ok(());
         }
-        let topology = self.tasks.topology();
-        let plan = admin::plan(topology)?.released();
-        if plan.verdict() == PlanVerdict::Refused {
-            return Err(RepartitionError::TopicsDiffer);
-        }
-        if !needs_nothing(&plan) {
-            admin::apply(topology, &plan)?;
-        }
-        let count = partition_count(&plan, &self.tasks.pipeline().source);
-        self.own_partitions = count.map(u32::from);
+        admin::add_partitions(self.tasks.topology())?;
+        self.own_partitions = Some(self.report.partitions);
         Ok(())
     }
 
@@ -280,6 +296,18 @@ impl Rounds<'_> {
 
     fn now(&self) -> Monotonic {
         (self.request.clocks)().mono
+    }
+}
+
+/// A fenced producer reports one of several errors, depending on the request that notices it.
+fn may_be_fenced(error: &RepartitionError) -> bool {
+    let RepartitionError::Unfinished(cause) = error else {
+        return false;
+    };
+    match cause.kafka_error() {
+        Some(OpsError::Fenced { .. }) => true,
+        Some(OpsError::Admin(AdminError::Refused { detail, .. })) => acl_hint(detail).is_none(),
+        Some(_) | None => false,
     }
 }
 

@@ -6,12 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::cases::CaseMover;
 use super::progress::Progress;
-use super::{POLL_INTERVAL, RepartitionError, RepartitionReport, RepartitionRequest, logs};
+use super::{
+    POLL_INTERVAL, RepartitionError, RepartitionReport, RepartitionRequest, TO_CLOSE, logs,
+};
 use crate::lag::task_list::named;
 use crate::repair;
 use redrive_core::config::sources::Placement;
@@ -19,10 +22,13 @@ use redrive_core::operator::case::CaseId;
 use redrive_core::operator::control::{self, Command, Decision};
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::repartition::{
-    Homes, KeySlice, Layout, Put, STAGE_KEY, Stage, StateSnapshot, reopening_entry, return_copies,
+    Homes, KEYS_MOVED_KEY, KeySlice, Layout, Put, STAGE_KEY, Stage, StateSnapshot, reopening_entry,
+    return_copies,
 };
+use redrive_core::time::format_duration;
 use redrive_kafka::admin::repartition::RepartitionWriter;
 use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::control_client::{ControlClient, RequestState};
 use redrive_kafka::operator::group_info::{GroupInfo, retry_request};
 use redrive_kafka::operator::producer::OpsProducer;
@@ -38,6 +44,10 @@ const TRANSACTION_LIMITS: (usize, usize) = (5_000, 4 << 20);
 const SLICE_BYTES: u64 = 32 << 20;
 /// The memory of an entry besides its key and value.
 const ENTRY_BYTES: u64 = 150;
+
+/// How long the closed tasks wait for the others. It allows for the assignment of new partitions (30 s),
+/// the session of a killed worker, and a handler call.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) struct Tasks<'a> {
     /// Has only this pipeline.
@@ -55,6 +65,8 @@ pub(super) struct Tasks<'a> {
     /// The tasks that have started, or may start before their keys have moved.
     started: u32,
     has_workers: bool,
+    /// How many placements were read. Each round writes some.
+    placements: usize,
     /// Fences other runs. It exists once [`Self::close`] is called, before which nothing is written.
     writer: Option<RepartitionWriter>,
     /// What the last round has read of the cases.
@@ -85,6 +97,7 @@ impl<'a> Tasks<'a> {
             read_to: BTreeMap::new(),
             started: 0,
             has_workers: false,
+            placements: 0,
             writer: None,
             cases: None,
         };
@@ -133,6 +146,7 @@ impl<'a> Tasks<'a> {
                     .map(|value| key.len().saturating_add(value.len()));
                 self.state_bytes +=
                     bytes.map_or(0, |bytes| ENTRY_BYTES + u64::try_from(bytes).unwrap_or(0));
+                self.placements += usize::from(key == KEYS_MOVED_KEY);
                 self.read_to.insert(record.partition, record.offset.next());
             },
         )?;
@@ -161,11 +175,19 @@ impl<'a> Tasks<'a> {
         )?);
         let mut asked = BTreeSet::new();
         let mut refused = BTreeMap::new();
+        let mut placements = None;
+        let left_over = self.with_unread_request()?;
+        let deadline = (self.request.clocks)().mono.plus(CLOSE_TIMEOUT);
         loop {
             if self.request.cancel.is_cancelled() {
                 return Ok(Closure::Cancelled);
             }
             self.refresh()?;
+            if *placements.get_or_insert(self.placements) != self.placements {
+                // Another run has ended a round, so the tasks that were asked are open again.
+                let id = format!("{}.grow", self.pipeline.group);
+                return Err(OpsError::Fenced { id }.into());
+            }
             if self.state.unfinished().is_some() {
                 break;
             }
@@ -189,12 +211,27 @@ impl<'a> Tasks<'a> {
             if open.is_empty() {
                 break;
             }
-            // A second request would close the task again after the move.
-            asked.extend(self.with_unread_request()?);
-            let unasked = open.iter().copied().filter(|task| asked.insert(*task));
-            refused.extend(self.ask(unasked.map(|task| (task, Command::CloseTask)).collect())?);
-            let numbers = Vec::from_iter(open.iter().map(|task| task.0));
-            progress.show(&[format!("{} to close", named(&numbers))]);
+            // A task that has not read an earlier request may be blocked, so the others keep running.
+            let mut awaited =
+                Vec::from_iter(open.iter().copied().filter(|task| left_over.contains(task)));
+            if awaited.is_empty() {
+                // A second request would close the task again after the move.
+                asked.extend(self.with_unread_request()?);
+                let unasked = open.iter().copied().filter(|task| asked.insert(*task));
+                refused.extend(self.ask(unasked.map(|task| (task, Command::CloseTask)).collect())?);
+                awaited = open;
+            }
+            let awaited = named(&Vec::from_iter(awaited.iter().map(|task| task.0)));
+            if (self.request.clocks)().mono >= deadline {
+                return Ok(Closure::Refused(format!(
+                    "{awaited} did not close within {}\n\
+                     hint: a blocked task, one without an owner, or a call that hangs keeps the keys from \
+                     moving; see `redrive status {}`",
+                    format_duration(CLOSE_TIMEOUT),
+                    self.pipeline.name
+                )));
+            }
+            progress.show(&[format!("{awaited}{TO_CLOSE}")]);
             thread::sleep(POLL_INTERVAL / 4);
         }
         if let Some(refusal) = refused.into_values().next() {

@@ -30,6 +30,7 @@ pub fn check(topology: &Topology, topics: &BTreeSet<String>) -> Result<(), Verif
             Ok(()) => {}
             Err(NotRead::Unusable(text)) => list += &line(name, &text),
             Err(NotRead::Yet(cause)) => return Err(undecided(name, &cause)),
+            Err(NotRead::Growing(wait)) => return Err(undecided(name, &wait.to_string())),
             Err(NotRead::Never(error)) => return Err(undecided(name, &error.to_string())),
         }
         // If its group cannot be read, the copier cannot start either, and reports the cause.
