@@ -136,9 +136,7 @@ pub(crate) fn run_with(
     let mut workers = Vec::new();
     for (index, (pipeline, codec)) in pipelines.into_iter().zip(codecs).enumerate() {
         let pipeline = Arc::new(pipeline);
-        let mut alone = topology.clone();
-        alone.pipelines.retain(|other| other.name == pipeline.name);
-        let alone = Arc::new(alone);
+        let alone = Arc::new(only(topology, &pipeline));
         let found = verified.pipelines.get(&pipeline.name);
         let partitions = found.map_or(1, |found| found.partitions);
         jobs::check_limit(&pipeline.policy, partitions)?;
@@ -215,6 +213,13 @@ fn run_workers(
         let _ = thread.join();
     }
     result
+}
+
+/// The topology without its other pipelines.
+fn only(topology: &Topology, pipeline: &Pipeline) -> Topology {
+    let mut alone = topology.clone();
+    alone.pipelines.retain(|other| other.name == pipeline.name);
+    alone
 }
 
 fn worker_names(topology: &Topology) -> impl Iterator<Item = String> {

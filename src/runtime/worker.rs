@@ -587,7 +587,11 @@ impl WorkerLoop {
     fn on_source_partitions(&mut self, partitions: usize, asked_by: Option<TaskRestore>) {
         self.distributor
             .count(&self.settings.pipeline.name, partitions);
-        let has_changed = self.source_partitions.replace(partitions) != Some(partitions);
+        let known = self.source_partitions.replace(partitions);
+        let has_changed = known != Some(partitions);
+        if known.is_some_and(|known| known < partitions) {
+            self.fetcher.source().refresh_partitions();
+        }
         let count = u32::try_from(partitions).ok().and_then(NonZeroU32::new);
         // An input would keep an idle worker awake.
         if let Some(count) = count
@@ -598,7 +602,6 @@ impl WorkerLoop {
         }
     }
 
-    /// Reports what a restore found, and passes it on unless the task has been closed since.
     /// Passes a background read to the engine once its records are decoded.
     fn decode(&mut self, partition: Partition, epoch: Epoch, add: impl FnOnce(&mut Decoder)) {
         if self.epochs.is_current(partition, epoch) {
@@ -608,6 +611,7 @@ impl WorkerLoop {
         }
     }
 
+    /// Reports what a restore found, and passes it on unless the task has been closed since.
     fn on_restored(
         &mut self,
         task: RestoredTask,

@@ -604,6 +604,15 @@ impl SourceConsumer {
         }
     }
 
+    /// Makes the group assign new partitions now, and not after the next periodic refresh.
+    ///
+    /// librdkafka updates the group only from the metadata of all topics (`rd_kafka_metadata`). It does
+    /// so when the response arrives, also if the call has timed out. If the request fails, the periodic
+    /// refresh remains.
+    pub fn refresh_partitions(&self) {
+        drop(self.reader.consumer().fetch_metadata(None, Duration::ZERO));
+    }
+
     /// Leaves the group and closes the consumer within about `timeout`. Everything must be
     /// committed already, since remaining revocations are acknowledged immediately.
     pub fn leave(mut self, timeout: Duration) -> Result<(), ClientError> {

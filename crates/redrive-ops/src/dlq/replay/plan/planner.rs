@@ -512,8 +512,8 @@ impl<'a, 'b> Planner<'a, 'b> {
         apply_predictions(&mut self.candidates, &predictions, &mut self.preview);
         self.leave_out_overtaken(topic);
         let schedule = self.limit();
-        let mode = &self.client.pipeline.policy.order;
-        if mode.stops_overtaken_replays() && !self.candidates.is_empty() {
+        let policy = &self.client.pipeline.policy;
+        if policy.order.stops_overtaken_replays() && !self.candidates.is_empty() {
             // Other keys can hold far more records than the plan has.
             self.versions = Versions::read_keys(self.client, |key| self.overtaking.has_key(key))?;
         }
@@ -551,12 +551,8 @@ impl<'a, 'b> Planner<'a, 'b> {
             .into_iter()
             .filter_map(|(name, group)| Some((name, *counts.get(&group)?)))
             .collect();
-        let policy = &client.pipeline.policy;
-        let tier = order
-            .options
-            .to
-            .as_ref()
-            .map(|tier| format!(", then {tier}"));
+        let tier = order.options.to.as_ref();
+        let tier = tier.map(|tier| format!(", then {tier}"));
         preview.destination = format!("{}{}", policy.replay, tier.unwrap_or_default());
         preview.rate = rules.rate;
         preview.seconds = rules.rate.map(|rate| approximate(preview.to_send) / rate);
