@@ -26,6 +26,8 @@ use crate::time::{Monotonic, Timestamp};
 const SWITCH: Duration = Duration::from_secs(10 * 60);
 /// Lets a record arrive that a producer has sent earlier, but to a slower broker.
 const DELAY: Duration = Duration::from_millis(250);
+/// How far send times may be out of order, through the producers' clocks and retries.
+const SKEW: Duration = Duration::from_secs(5);
 /// The memory for the queues of the first topic. The second gets half of it, the third a third.
 const MEMORY: usize = 16 << 20;
 /// The memory of a record besides its content.
@@ -40,6 +42,8 @@ pub(super) struct Merge {
     /// The queued records of each record key, by its hash.
     keys: BTreeMap<u64, BTreeMap<Partition, VecDeque<Stamp>>>,
     fit: PartitionerFit,
+    /// False once a timestamp is too old to be the time at which its record was sent.
+    has_send_times: bool,
     ends_at: Option<Monotonic>,
     switched_at: Monotonic,
 }
@@ -55,6 +59,10 @@ struct Queue {
     /// The records below it were queued before `end` was read.
     released: Offset,
     end: Offset,
+    /// Every `end` that was read.
+    ends: Vec<Offset>,
+    /// The next record was not sent before this.
+    sent_after: Option<Timestamp>,
     /// The first end after all producers have switched.
     last_end: Option<Offset>,
 }
@@ -63,6 +71,8 @@ struct Queue {
 #[derive(Clone, Copy, Debug)]
 struct Stamp {
     timestamp: Timestamp,
+    /// How often the ends were read before the record arrived.
+    round: usize,
     partition: Partition,
     key: Option<u64>,
     counts: Counts,
@@ -80,6 +90,7 @@ impl Merge {
             capacity: (MEMORY / (others + 1) / next.len().max(1)).max(OVERHEAD),
             keys: BTreeMap::new(),
             fit: PartitionerFit::new(from, to.unwrap_or(from)),
+            has_send_times: true,
             ends_at: None,
             switched_at: now.plus(SWITCH),
         }
@@ -108,6 +119,7 @@ impl Merge {
         let counts = key.map(|key| self.fit.add(partition, key));
         let stamp = Stamp {
             timestamp: record.timestamp,
+            round: queue.ends.partition_point(|end| *end <= record.offset),
             partition,
             key: key.map(xxh3_64),
             counts: counts.unwrap_or_default(),
@@ -115,6 +127,11 @@ impl Merge {
         if let Some(key) = stamp.key {
             let of_key = self.keys.entry(key).or_default();
             of_key.entry(partition).or_default().push_back(stamp);
+        }
+        if record.timestamp.as_millis() > 0 {
+            let is_recent = |sent_after: Timestamp| sent_after.since(record.timestamp) <= SKEW;
+            self.has_send_times &= queue.sent_after.is_none_or(is_recent);
+            queue.sent_after = queue.sent_after.max(Some(record.timestamp));
         }
         queue.fetched = record.offset.next();
         queue.bytes += memory_of(&record);
@@ -182,6 +199,7 @@ impl Merge {
         for (queue, end) in self.queues.values_mut().zip(ends) {
             queue.released = queue.requested;
             queue.end = *end;
+            queue.ends.push(*end);
             if now >= self.switched_at {
                 queue.last_end.get_or_insert(*end);
             }
@@ -216,20 +234,25 @@ impl Merge {
         first.or_else(|| heads.reduce(older))
     }
 
-    /// The timestamps decide, unless they are absent, equal or impossible: no record is placed by a lower count
-    /// long after one by a higher count.
+    /// The timestamps decide, unless they are no send times, or are absent, equal or impossible: no record is
+    /// placed by a lower count long after one by a higher count. Then the record that has clearly arrived
+    /// first precedes, and otherwise the one that was placed by the lower count.
     fn precedes(&self, one: &Stamp, other: &Stamp) -> bool {
         let one_count = self.count_of(one);
         let other_count = self.count_of(other);
-        let is_late = |by_lower: &Stamp, by_higher: &Stamp| {
-            by_higher.timestamp.as_millis() > 0
-                && by_lower.timestamp > by_higher.timestamp
-                && by_lower.timestamp.since(by_higher.timestamp) <= SWITCH
+        let is_possible = match one_count.cmp(&other_count) {
+            Ordering::Less => one.timestamp.since(other.timestamp) <= SWITCH,
+            Ordering::Greater => other.timestamp.since(one.timestamp) <= SWITCH,
+            Ordering::Equal => true,
         };
-        match one_count.cmp(&other_count) {
-            Ordering::Less => !is_late(one, other),
-            Ordering::Greater => is_late(other, one),
-            Ordering::Equal => (one.timestamp, one.partition) < (other.timestamp, other.partition),
+        let are_present = one.timestamp.min(other.timestamp).as_millis() > 0;
+        if self.has_send_times && are_present && is_possible && one.timestamp != other.timestamp {
+            one.timestamp < other.timestamp
+        } else if one.round.abs_diff(other.round) > 1 {
+            one.round < other.round
+        } else {
+            (one_count, one.timestamp, one.partition)
+                < (other_count, other.timestamp, other.partition)
         }
     }
 
@@ -251,6 +274,8 @@ impl Queue {
             requested: next,
             released: next,
             end: next,
+            ends: Vec::new(),
+            sent_after: None,
             last_end: None,
         }
     }

@@ -130,6 +130,39 @@ fn without_usable_timestamps_the_old_count_goes_first() {
 }
 
 #[test]
+fn after_a_timestamp_that_is_no_send_time_the_old_count_goes_first() {
+    let mut topic = Topic::new(6);
+    for count in [3, 6] {
+        topic.send(custom(count), |serial| (1_000 - serial) * 2_000);
+    }
+    topic.assert_merged_in_key_order(3);
+}
+
+#[test]
+fn without_timestamps_a_busy_old_partition_does_not_hold_up_a_new_one() {
+    let mut topic = Topic::new(2);
+    topic.send(|_| 1, |_| -1);
+    let mut now = Monotonic::default();
+    let mut merge = Merge::new(NonZeroU32::MIN, &[Offset(0); 2], 0, now);
+    for _ in 0..10 {
+        now = now.plus(DELAY);
+        topic.send(|_| 0, |_| -1);
+        for (partition, log) in (0..).map(Partition).zip(&topic.logs) {
+            for record in log {
+                merge.push(partition, record.clone());
+            }
+        }
+        if merge.needs_ends(now) {
+            merge.on_ends(&topic.ends(), now);
+        }
+        while let Some((partition, _)) = merge.peek(now) {
+            merge.pop(partition);
+        }
+    }
+    assert_eq!(merge.position(Partition(1)), Some(topic.ends()[1]));
+}
+
+#[test]
 fn a_merge_ends_with_the_records_from_before_the_last_switch() {
     let mut topic = Topic::new(3);
     topic.send(custom(3), |serial| serial);
