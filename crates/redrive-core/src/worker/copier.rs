@@ -21,7 +21,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::sources::{Placement, Sources};
+use crate::config::sources::Sources;
 use crate::record::Record;
 use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use crate::time::Monotonic;
@@ -430,11 +430,7 @@ impl Copier {
         let placement = self.settings.sources.placement;
         let partitions = self.settings.partitions;
         self.admit_by(origin, bytes, now, |mark| {
-            let mut placed_as = origin.clone();
-            if placement == Placement::SourcePartition {
-                placed_as.partition = mark.first_partition(origin.partition, key);
-            }
-            place(placement, &placed_as, key, partitions)
+            mark.place(placement, origin, key, partitions)
         })
     }
 

@@ -25,6 +25,7 @@ use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
 use crate::record::{header, record};
+use crate::sources::CopyMarks;
 use redrive_core::ingest::read_replay_record;
 use redrive_core::operator::case::{Case, CaseId, CaseIndex, State};
 use redrive_core::record::class::{Class, Reason};
@@ -33,7 +34,6 @@ use redrive_core::record::headers::{self, name};
 use redrive_core::record::position::Partition;
 use redrive_core::record::replay::{ReplayId, ReplayKind, ReplayResult};
 use redrive_core::state::repartition::Partitioner;
-use redrive_core::worker::copier;
 use redrive_kafka::admin::max_message_bytes;
 use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::control_client::RESPONSE_TIMEOUT;
@@ -90,6 +90,7 @@ struct TaskAssigner<'a> {
     tasks: NonZeroU32,
     versions: Versions<'a>,
     key_tasks: KeyTasks,
+    marks: CopyMarks,
     indexes: BTreeMap<Partition, CaseIndex>,
     counts: ImportSummary,
 }
@@ -217,6 +218,7 @@ fn assign_tasks(
         tasks,
         versions: Versions::read(client)?,
         key_tasks: KeyTasks::read(client)?,
+        marks: CopyMarks::read(client)?,
         indexes: BTreeMap::new(),
         counts: ImportSummary::default(),
     };
@@ -371,7 +373,7 @@ impl TaskAssigner<'_> {
             .and_then(|key| Partitioner::Java.place(key, self.tasks));
         let likely = if let Some(sources) = &self.client.pipeline.policy.sources {
             let key = letter.record.key.as_deref();
-            copier::place(sources.placement, origin, key, self.tasks)
+            self.marks.place(sources.placement, origin, key, self.tasks)
         } else if origin.topic == self.client.pipeline.source && kept == origin.partition {
             kept
         } else {

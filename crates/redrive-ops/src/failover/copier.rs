@@ -29,7 +29,7 @@ use redrive_core::state::failover::CLOCK_SKEW;
 use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::consumer::FailureCopy;
-use redrive_core::worker::copier::{self, CopyMark, LIST_PARTITION, complete_list_mark};
+use redrive_core::worker::copier::{CopyMark, LIST_PARTITION, complete_list_mark};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
@@ -358,11 +358,7 @@ impl Input {
     }
 
     fn place(&self, origin: &Origin, key: Option<&[u8]>, mark: &CopyMark) -> Partition {
-        let mut origin = origin.clone();
-        if self.placement == Placement::SourcePartition {
-            origin.partition = mark.first_partition(origin.partition, key);
-        }
-        copier::place(self.placement, &origin, key, self.partitions)
+        mark.place(self.placement, origin, key, self.partitions)
     }
 
     /// The mark for a topic with `count` partitions. If none is mirrored, it has the highest

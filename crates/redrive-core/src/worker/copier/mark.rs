@@ -3,7 +3,9 @@
 use std::fmt;
 use std::num::NonZeroU32;
 
-use crate::record::position::{Partition, TopicId};
+use super::place;
+use crate::config::sources::Placement;
+use crate::record::position::{Origin, Partition, TopicId};
 use crate::state::field;
 use crate::state::repartition::Partitioner;
 
@@ -43,6 +45,21 @@ impl CopyMark {
             // Up to 0.5.0, `until` marks a growth that is not complete.
             merged_from: merged_from.or_else(|| field(words, "until=").and(Some(first_count))),
         })
+    }
+
+    /// The input partition of a record of this topic.
+    pub fn place(
+        &self,
+        placement: Placement,
+        origin: &Origin,
+        key: Option<&[u8]>,
+        partitions: NonZeroU32,
+    ) -> Partition {
+        let mut placed_as = origin.clone();
+        if placement == Placement::SourcePartition {
+            placed_as.partition = self.first_partition(origin.partition, key);
+        }
+        place(placement, &placed_as, key, partitions)
     }
 
     /// The partition that a record would have had before its topic grew. Placement by source partition

@@ -12,13 +12,12 @@ use crate::dlq::filter::{Filter, Origins};
 use crate::dlq::record_reader::RecordReader;
 use crate::error::DlqError;
 use crate::ranges;
-use crate::sources::SourceTopics;
+use crate::sources::{CopyMarks, SourceTopics};
 use redrive_core::config::policy::Policy;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::copier;
 
 /// The records that a resend reads.
 pub(super) struct ResendSource {
@@ -35,6 +34,7 @@ pub(super) struct Positions {
     /// The timestamp tells a record from that of a recreated topic.
     known: BTreeMap<(Origin, Timestamp), (Partition, Offset)>,
     tasks: Option<NonZeroU32>,
+    marks: CopyMarks,
 }
 
 impl ResendSource {
@@ -169,7 +169,11 @@ impl Positions {
             }
         })?;
         let tasks = u32::try_from(ranges.len()).ok().and_then(NonZeroU32::new);
-        Ok(Self { known, tasks })
+        Ok(Self {
+            known,
+            tasks,
+            marks: CopyMarks::read(client)?,
+        })
     }
 
     fn of(&self, letter: &DeadLetter) -> Option<(Partition, Offset)> {
@@ -196,7 +200,9 @@ impl Positions {
             });
         } else {
             let key = letter.record.key.as_deref();
-            letter.task = copier::place(sources.placement, &letter.place, key, tasks);
+            letter.task = self
+                .marks
+                .place(sources.placement, &letter.place, key, tasks);
         }
         letter
     }
