@@ -27,6 +27,8 @@ pub(super) struct Unfinished {
     pub(super) on: Partition,
     pub(super) offset: Offset,
     pub(super) at: Timestamp,
+    /// Whether an earlier round has decided its turn. What has finished since then has not overtaken it.
+    pub(super) was_seen: bool,
 }
 
 /// What decides between the records of a key in different partitions.
@@ -55,6 +57,12 @@ impl KeyWork {
         if self.retry_in.is_none() || self.retry_in == self.destination {
             self.retry_in = Some(on);
         }
+    }
+
+    /// Leaves out the records that follow all others, whatever their timestamps are.
+    pub(super) fn forget_records_from(&mut self, end_of: impl Fn(Partition) -> Offset) {
+        self.records
+            .retain(|record| record.offset < end_of(record.on));
     }
 
     pub(super) fn has_record_in(&self, task: Partition) -> bool {
@@ -129,6 +137,6 @@ impl KeyWork {
         };
         let mut others = self.finished.iter().filter(|(on, _)| **on != record.on);
         Some(&record.offset) < self.overtaken.get(&record.on)
-            || may_be && others.any(|(_, at)| *at > record.at)
+            || may_be && !record.was_seen && others.any(|(_, at)| *at > record.at)
     }
 }

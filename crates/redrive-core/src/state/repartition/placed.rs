@@ -55,6 +55,16 @@ pub enum Reads {
     All,
 }
 
+impl Reads {
+    /// The round that has written this has seen all records before this offset.
+    pub(super) const fn seen_before(self) -> Offset {
+        match self {
+            Self::Until(offset) | Self::PlacedFrom(offset) => offset,
+            Self::All => Offset(0),
+        }
+    }
+}
+
 impl Placed {
     pub fn to_bytes(self) -> Bytes {
         let mut value = BytesMut::from(KEYS_MOVED);

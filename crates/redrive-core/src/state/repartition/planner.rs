@@ -156,7 +156,7 @@ impl Planner {
         // The records that a custom partitioner writes from then on are in their final tasks.
         let is_closed_set = open.is_some() && layout.partitioner == Partitioner::Custom;
 
-        let mut scan = Scan::new(logs, snapshot, policy, layout);
+        let mut scan = Scan::new(logs, snapshot, policy, layout, stored.as_ref());
         if policy.order.key != OrderKey::Partition {
             scan.add_stranded(&self.ranges(layout, source, open.as_ref()), before)?;
             if !is_closed_set {
@@ -174,6 +174,7 @@ impl Planner {
         let is_cut = scan.found.values().any(|found| found.cut.is_some());
         let last_stranded = |task| scan.found.get(&task)?.last_stranded;
         let has_settled = self.has_settled(layout, source, open.as_ref(), last_stranded, now);
+        let open = open.filter(|open| !has_arrived(layout, open, last_stranded));
         let has_limits = !has_settled || is_cut && open.is_none();
         let read = |(task, partition): (Partition, &SourcePartition)| {
             let cut = scan.found.get(&task).and_then(|found| found.cut);
@@ -202,9 +203,9 @@ impl Planner {
                 (until..next).contains(&first)
             }
             (Reads::Until(_), _, next) => !matches!(next, Reads::Until(_)),
-            (Reads::PlacedFrom(_) | Reads::All, ..) => has_limits,
+            (Reads::PlacedFrom(_) | Reads::All, _, next) => next != *stored,
         };
-        let changes_reads = stored.is_none_or(|stored| stored.iter().any(has_reached_limit));
+        let changes_reads = stored.as_ref().is_none_or(|stored| stored.iter().any(has_reached_limit));
 
         let deferred = is_closed_set.then(|| snapshot.deferred_keys(&policy.source));
         assign_turns(&mut plan, scan, deferred.as_ref());
@@ -288,10 +289,7 @@ impl Planner {
         last_stranded: impl Fn(Partition) -> Option<Offset>,
         now: Monotonic,
     ) -> bool {
-        let known = open.unwrap_or(&self.ends);
-        let has_arrived = layout
-            .all()
-            .any(|task| last_stranded(task).is_some_and(|last| Some(&last) >= known.get(&task)));
+        let has_arrived = has_arrived(layout, open.unwrap_or(&self.ends), &last_stranded);
         self.ends = layout
             .all()
             .zip(source.iter().map(|partition| partition.end))
@@ -317,6 +315,17 @@ impl Planner {
         }
         now.since(self.stranded_at.map_or(since, |at| at.max(since))) >= settle
     }
+}
+
+/// Whether a stranded record has arrived since the partitions had these ends.
+fn has_arrived(
+    layout: Layout,
+    ends: &BTreeMap<Partition, Offset>,
+    last_stranded: impl Fn(Partition) -> Option<Offset>,
+) -> bool {
+    layout
+        .all()
+        .any(|task| last_stranded(task).is_some_and(|last| Some(&last) >= ends.get(&task)))
 }
 
 /// What each task may read now. `None` unless the last round holds for this layout and these offsets.
@@ -378,7 +387,7 @@ fn assign_turns<L: Logs>(
     let layout = plan.homes.layout();
     let has_limits = plan.has_limits();
     let mut kept = BTreeMap::new();
-    for (key, work) in scan.keys {
+    for (key, mut work) in scan.keys {
         let next_task = deferred.and_then(|deferred| {
             let tasks = (key.digest(), Partition(0))..=(key.digest(), Partition(i32::MAX));
             let mut tasks = deferred.range(tasks).map(|(_, task)| *task);
@@ -391,10 +400,10 @@ fn assign_turns<L: Logs>(
             continue;
         }
         let destination = work.destination;
-        let end_of = |task| match plan.reads(task) {
-            Reads::Until(end) | Reads::PlacedFrom(end) => end,
-            Reads::All => Offset(0),
-        };
+        let end_of = |task| plan.reads(task).seen_before();
+        if !has_limits {
+            work.forget_records_from(end_of);
+        }
         let Some((holder, mut turns)) = work.take_turns(scan.precedence, end_of) else {
             continue;
         };

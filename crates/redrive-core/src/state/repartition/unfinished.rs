@@ -9,7 +9,7 @@ use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use super::key_work::{KeyWork, Precedence, Unfinished};
-use super::{KeyId, Layout, Partitioner, StateSnapshot};
+use super::{KeyId, Layout, Partitioner, Reads, StateSnapshot};
 use crate::config::policy::{OrderPolicy, Policy};
 use crate::record::position::{Offset, Partition, TopicName};
 use crate::state::deferred::Section;
@@ -90,6 +90,8 @@ pub(super) struct Scan<'a, L> {
     snapshot: &'a StateSnapshot,
     order: &'a OrderPolicy,
     layout: Layout,
+    /// What the last round lets each task read, if that still holds.
+    stored: Option<&'a BTreeMap<Partition, Reads>>,
     pub(super) keys: BTreeMap<KeyId, KeyWork>,
     pub(super) found: BTreeMap<Partition, Found>,
     pub(super) precedence: Precedence,
@@ -120,6 +122,7 @@ impl<'a, L: Logs> Scan<'a, L> {
         snapshot: &'a StateSnapshot,
         policy: &'a Policy,
         layout: Layout,
+        stored: Option<&'a BTreeMap<Partition, Reads>>,
     ) -> Self {
         let order = &policy.order;
         let has_same_offsets = |task: Partition| {
@@ -147,6 +150,7 @@ impl<'a, L: Logs> Scan<'a, L> {
             snapshot,
             order,
             layout,
+            stored,
             keys,
             found: BTreeMap::new(),
             precedence,
@@ -187,9 +191,11 @@ impl<'a, L: Logs> Scan<'a, L> {
             if is_stranded {
                 found.last_stranded = found.last_stranded.max(Some(record.offset));
                 found.unread_stranded += usize::from(is_unread);
-                scan.work_of(key).add_record(record.into());
+                scan.add_record(key, record);
             }
-            if is_stranded || !layout.partitioner.explains(key, record.on, before) {
+            if !scan.was_seen(record)
+                && (is_stranded || !layout.partitioner.explains(key, record.on, before))
+            {
                 scan.oldest = Some(scan.oldest.map_or(record.at, |at| at.min(record.at)));
             }
             ControlFlow::Continue(())
@@ -234,7 +240,7 @@ impl<'a, L: Logs> Scan<'a, L> {
                 && layout.place(key) == Some(record.on)
                 && scan.keys.contains_key(&KeyId::of(key))
             {
-                scan.work_of(key).add_record(record.into());
+                scan.add_record(key, record);
             }
             ControlFlow::Continue(())
         })
@@ -260,6 +266,21 @@ impl<'a, L: Logs> Scan<'a, L> {
             }
         }
         Ok(())
+    }
+
+    fn add_record(&mut self, key: &[u8], record: SourceRecord<'_>) {
+        let unfinished = Unfinished {
+            on: record.on,
+            offset: record.offset,
+            at: record.at,
+            was_seen: self.was_seen(record),
+        };
+        self.work_of(key).add_record(unfinished);
+    }
+
+    fn was_seen(&self, record: SourceRecord<'_>) -> bool {
+        let reads = self.stored.and_then(|stored| stored.get(&record.on));
+        reads.is_some_and(|reads| record.offset < reads.seen_before())
     }
 
     fn add_retry(&mut self, on: Partition, key: &[u8]) {
@@ -335,12 +356,6 @@ impl<'a, L: Logs> Scan<'a, L> {
         let work = self.keys.entry(KeyId::of(key)).or_default();
         work.destination = self.layout.place(key);
         work
-    }
-}
-
-impl From<SourceRecord<'_>> for Unfinished {
-    fn from(SourceRecord { on, offset, at, .. }: SourceRecord<'_>) -> Self {
-        Self { on, offset, at }
     }
 }
 

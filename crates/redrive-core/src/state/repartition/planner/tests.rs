@@ -280,6 +280,48 @@ fn a_record_that_is_older_than_a_finished_one_stays_overtaken() {
 }
 
 #[test]
+fn a_record_that_has_its_turn_is_not_overtaken_later() {
+    let (key, old, new) = moving_key();
+    let mut scene = Scene::with(Partitioner::Java);
+    scene.send(old, &key, Progress::Unread);
+    scene.step();
+    // For example, a tombstone that has no order key.
+    scene.send(new, &key, Progress::Finished);
+    scene.send(old, &key, Progress::Unread);
+    let turn = scene.step().turn(old, KeyId::of(&key)).unwrap();
+    assert_eq!(turn.overtaken_before, Offset(0));
+}
+
+#[test]
+fn a_record_that_arrives_after_the_limits_follows_a_stranded_one_with_a_later_timestamp() {
+    let (key, old, new) = moving_key();
+    let mut scene = Scene::with(Partitioner::Java);
+    scene.sent = 1000;
+    scene.send(old, &key, Progress::Unread);
+    scene.step();
+    assert!(!scene.step_after(SETTLE).has_limits());
+    scene.sent = 500;
+    scene.send(new, &key, Progress::Unread);
+    let plan = scene.step();
+    assert_eq!(access(&plan, old, &key), Some(Access::Kept));
+    assert_eq!(access(&plan, new, &key), Some(Access::Awaited));
+}
+
+#[test]
+fn a_late_record_may_be_read_without_a_settle_time() {
+    let (key, old, _) = moving_key();
+    let mut scene = Scene::with(Partitioner::Java);
+    scene.planner.options.settle = Duration::ZERO;
+    assert!(!scene.step().has_limits());
+    let late = scene.send(old, &key, Progress::Unread);
+    let plan = scene.step();
+    assert_eq!(
+        (plan.step, plan.reads(old)),
+        (Step::Round, Reads::PlacedFrom(late.next()))
+    );
+}
+
+#[test]
 fn the_offsets_of_a_round_do_not_count_on_a_mirror() {
     let (key, old, new) = moving_key();
     let mut scene = Scene::with(Partitioner::Java);
