@@ -47,6 +47,9 @@ struct Rounds<'a> {
     /// The partition count that redrive's own topics are known to have.
     own_partitions: Option<u32>,
     failed_rounds: u32,
+    /// Since when the current survey and round have worked. The wait for the tasks does not count, because
+    /// the assignment of new partitions alone can take 30 s.
+    busy_since: Monotonic,
 }
 
 /// Why a run ends before it is done.
@@ -84,6 +87,7 @@ pub(super) fn run(
         report: RepartitionReport::default(),
         own_partitions: None,
         failed_rounds: 0,
+        busy_since: Monotonic::default(),
     };
     let outcome = match rounds.run() {
         Ok(outcome) => outcome,
@@ -118,7 +122,7 @@ impl Rounds<'_> {
 
     fn run_until_fenced(&mut self) -> Result<RepartitionOutcome, Interruption> {
         loop {
-            let began = self.now();
+            self.busy_since = self.now();
             self.tasks.refresh()?;
             let survey = self.survey();
             if self.request.dry_run {
@@ -151,7 +155,7 @@ impl Rounds<'_> {
             } else {
                 PAUSE_WITH_LIMITS
             };
-            self.pause(least.max(self.now().since(began) * multiple))?;
+            self.pause(least.max(self.now().since(self.busy_since) * multiple))?;
         }
     }
 
@@ -166,7 +170,10 @@ impl Rounds<'_> {
     }
 
     fn close_and_move(&mut self) -> Result<Plan, Interruption> {
-        let survey = match self.tasks.close(&mut self.progress)? {
+        let asked = self.now();
+        let closure = self.tasks.close(&mut self.progress)?;
+        self.busy_since = self.busy_since.plus(self.now().since(asked));
+        let survey = match closure {
             Closure::Closed => self.survey(),
             Closure::Refused(reason) => Err(Interruption::Refused(reason)),
             Closure::Cancelled => Err(Interruption::Cancelled),

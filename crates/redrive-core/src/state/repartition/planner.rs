@@ -205,7 +205,9 @@ impl Planner {
             (Reads::Until(_), _, next) => !matches!(next, Reads::Until(_)),
             (Reads::PlacedFrom(_) | Reads::All, _, next) => next != *stored,
         };
-        let changes_reads = stored.as_ref().is_none_or(|stored| stored.iter().any(has_reached_limit));
+        let changes_reads = stored
+            .as_ref()
+            .is_none_or(|stored| stored.iter().any(has_reached_limit));
 
         let deferred = is_closed_set.then(|| snapshot.deferred_keys(&policy.source));
         assign_turns(&mut plan, scan, deferred.as_ref());
