@@ -116,7 +116,7 @@ pub(super) fn fate_of_uncovered_replay(
                     cx.policy,
                 ))
     };
-    let placed = task.order.store.as_deref()?.placed?;
+    let placed = task.order.placed()?;
     (cx.policy.order.is_guarded() && !is_forced(envelope) && may_have_moved(placed))
         .then_some(Disposition::Drop(Dropped::Overtaken))
 }
@@ -124,7 +124,7 @@ pub(super) fn fate_of_uncovered_replay(
 /// A record without an order key has no order to keep.
 fn turn_of(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> Option<Turn> {
     let order = &cx.policy.order;
-    let turn = task.order.store.as_deref()?.turn_of(envelope, order)?;
+    let turn = task.order.turn_of(envelope, order)?;
     order.key_of(envelope).and(Some(turn))
 }
 

@@ -407,7 +407,7 @@ fn await_versions(
     let state = state.as_deref();
     let has_timed_out = store.held.gaps.is_expired((key, position))
         && !state.is_some_and(|state| state.gap_may_close(newest, version))
-        && store.turn_of(&pending.envelope, &cx.policy.order).is_none()
+        && !store.may_lack_versions(&pending.envelope, &cx.policy.order)
         && !may_defer_missing_version(deferral, &pending.envelope, cx.policy);
     Some(if has_timed_out {
         reject(Reason::VersionGap, describe_gap(newest, state, version))

@@ -11,6 +11,7 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher};
+use redrive_core::state::repartition::{Placed, Turn};
 use redrive_core::state::{EarlierBases, Keys};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Restored;
@@ -258,6 +259,15 @@ impl KeyOrder {
     /// Whether no further keys may be blocked.
     pub(crate) fn lacks_memory(&self) -> bool {
         self.store.as_ref().is_some_and(|store| store.lacks_memory)
+    }
+
+    /// How the last round has placed the keys.
+    pub(crate) fn placed(&self) -> Option<Placed> {
+        self.store.as_deref()?.placed
+    }
+
+    pub(crate) fn turn_of(&self, envelope: &Envelope, order: &OrderPolicy) -> Option<Turn> {
+        self.store.as_deref()?.turn_of(envelope, order)
     }
 
     pub(crate) fn has_turns(&self) -> bool {

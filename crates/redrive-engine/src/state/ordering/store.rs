@@ -9,7 +9,7 @@ use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::job;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
-use redrive_core::state::repartition::{Placed, Turn, Turns};
+use redrive_core::state::repartition::{Access, Placed, Turn, Turns};
 use redrive_core::state::{
     DeadPredecessor, GuardKey, Keys, SourceOrder, Stop, applied_key, blockers_key, stop_key,
 };
@@ -212,6 +212,14 @@ impl KeyStore {
     /// Present while other tasks have or expect records with this one's key.
     pub(crate) fn turn_of(&self, envelope: &Envelope, order: &OrderPolicy) -> Option<Turn> {
         self.turns.of(order.key.placed_by(envelope.key.as_deref()))
+    }
+
+    /// Whether a version that a record waits for may be in another task. With a custom partitioner, a key
+    /// stays until a round has found a record of it elsewhere, which may never happen.
+    pub(crate) fn may_lack_versions(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
+        let has_next_task = self.placed.and_then(Placed::known_partitioner).is_some();
+        self.turn_of(envelope, order)
+            .is_some_and(|turn| has_next_task || turn.access != Access::Kept)
     }
 
     /// Whether a record's key is about to move. Its held records can move with it, and one in a tier cannot.
