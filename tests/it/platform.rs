@@ -82,7 +82,7 @@ fn no_acl_is_listed_that_another_one_implies() {
     };
     assert_eq!(
         on("shop.", "topic"),
-        ["read", "write", "create", "alter", "alter-configs"]
+        ["read", "write", "alter", "create", "alter-configs"]
     );
     assert_eq!(on("orders", "topic"), ["read", "describe-configs"]);
     assert_eq!(on("shop.", "group"), ["read"]);

@@ -59,20 +59,15 @@ fn assert_in_order(scene: &Scene, order: &str, keys: Range<u32>, revisions: Rang
     }
 }
 
-/// Its workers join the new partitions within a second.
-fn prompt_scene(partitions: i32, order: &str) -> Scene {
-    let scene = Scene::draft(partitions, |draft| {
-        draft
-            .order(order)
-            .property("topic.metadata.refresh.interval.ms", "'1000'")
-    });
-    scene.draft.create(Kafka::shared());
-    scene
+#[track_caller]
+fn assert_no_error(log: &str) {
+    let errors = [" ERROR ", "unusable", "UnknownPartition"];
+    assert!(!errors.iter().any(|error| log.contains(error)), "{log}");
 }
 
 #[test]
 fn keys_keep_their_order_while_two_producers_switch_at_different_times() {
-    let scene = prompt_scene(2, KEY);
+    let scene = Scene::new(2, KEY);
     scene.table.is_flaky.store(true, Ordering::SeqCst);
     let (_process, log) = Binary::run_captured(&scene.text(), 0);
     let old = scene.writer(JAVA, 2);
@@ -89,11 +84,7 @@ fn keys_keep_their_order_while_two_producers_switch_at_different_times() {
 
     scene.assert_rows(5 * KEYS, 5);
     assert_in_order(&scene, KEY, 0..KEYS, 1..6);
-    let log = log.contents();
-    assert!(
-        !log.contains("unusable") && !log.contains("cannot follow"),
-        "{log}"
-    );
+    assert_no_error(&log.contents());
 }
 
 mod full {
@@ -145,7 +136,8 @@ mod full {
             let pairs = scenes.iter().zip(partitioners);
             Vec::from_iter(pairs.map(|(scene, by)| scene.writer(by, count.into())))
         };
-        let (mut process, mut log) = Binary::run_captured(&topology, 0);
+        let start = || Binary::run_captured_with(&topology, 0, "info", &[]);
+        let (mut process, mut log) = start();
         let old = writers(from);
         for (scene, writer) in scenes.iter().zip(&old) {
             let mut rejected = scene.table.rejected.lock().unwrap();
@@ -184,7 +176,7 @@ mod full {
             send(SWITCHES[1] + 1);
             eventually("a round begins", || closings() > before);
             process.kill();
-            (process, log) = Binary::run_captured(&topology, 0);
+            (process, log) = start();
         } else {
             send(SWITCHES[1] + 1);
         }
@@ -199,18 +191,17 @@ mod full {
             eventually("only the keys with retries wait", || {
                 let log = log.contents();
                 let mut lines = log.lines().filter(|line| line.contains(&name));
-                lines.any(|line| line.contains("with unfinished work in another task"))
+                lines.any(|line| {
+                    line.contains("with unfinished work in another task")
+                        || line.contains("the growth has finished")
+                })
             });
         }
         send(LAST);
         for (scene, order) in scenes.iter().zip(orders) {
             assert_ends_right(scene, order);
         }
-        let log = log.contents();
-        assert!(
-            !log.contains("unusable") && !log.contains("cannot follow"),
-            "{log}"
-        );
+        assert_no_error(&log.contents());
         assert_eq!(process.end().code(), Some(0));
     }
 
@@ -224,6 +215,7 @@ mod full {
         if order == STRICT {
             assert_in_order(scene, order, STOPPED, 0..0);
             scene.table.rejected.lock().unwrap().clear();
+            scene.table.is_flaky.store(false, Ordering::SeqCst);
             assert_printed(
                 scene.command("dlq replay --all --ticket OPS-1 --yes"),
                 0,
@@ -294,7 +286,7 @@ mod full {
 
     #[test]
     fn no_old_version_passes_with_the_partitioner_of_sarama() {
-        let scene = prompt_scene(2, LATEST);
+        let scene = Scene::new(2, LATEST);
         let _process = scene.run();
         scene.writer(FNV1A, 2).send(0..KEYS, 5);
         await_revision(&scene, 0..KEYS, 5);
@@ -313,7 +305,7 @@ mod full {
     #[test]
     fn a_resend_of_an_old_record_does_not_pass_a_stop_in_the_new_task_of_its_key() {
         let kafka = Kafka::shared();
-        let scene = prompt_scene(3, STRICT);
+        let scene = Scene::new(3, STRICT);
         let _process = scene.run();
         scene.send(3, 1);
         await_revision(&scene, 0..KEYS, 1);

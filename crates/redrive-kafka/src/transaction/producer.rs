@@ -44,6 +44,8 @@ pub(crate) use topic::TopicState;
 /// How often a wait for deliveries checks whether the transaction has failed. Most waits are
 /// shorter, and so cost no check.
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a record for a new partition waits for the metadata of its topic.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A transactional or plain producer. If it is dropped with an open transaction, the next producer
 /// with the same id ends that transaction.
@@ -202,7 +204,7 @@ impl Producer {
     }
 
     /// Queues one record. `index` is its position in the transaction and identifies it in a
-    /// failure.
+    /// failure. The first record for a partition that was added later waits for a metadata request.
     pub(crate) fn send(
         &self,
         topic: &str,
@@ -230,12 +232,20 @@ impl Producer {
             headers,
             delivery_opaque: index,
         };
-        self.client
-            .send(record)
-            .map_err(|(error, _)| match error.rdkafka_error_code() {
-                Some(RDKafkaErrorCode::QueueFull) => SendError::QueueFull,
-                code => SendError::Failed(code.unwrap_or(RDKafkaErrorCode::InvalidArgument)),
-            })
+        let mut result = self.client.send(record);
+        // librdkafka rejects a partition beyond the count that it knows, and does not ask the brokers
+        // (`rd_kafka_msg_partitioner`). The transaction is unaffected.
+        if let Err((KafkaError::MessageProduction(RDKafkaErrorCode::UnknownPartition), record)) =
+            result
+        {
+            // If this fails, the record is rejected again.
+            drop(self.topic_state(topic, REFRESH_TIMEOUT));
+            result = self.client.send(record);
+        }
+        result.map_err(|(error, _)| match error.rdkafka_error_code() {
+            Some(RDKafkaErrorCode::QueueFull) => SendError::QueueFull,
+            code => SendError::Failed(code.unwrap_or(RDKafkaErrorCode::InvalidArgument)),
+        })
     }
 
     /// Sends what is queued, and waits until no record is in flight.

@@ -302,13 +302,6 @@ impl<'a> Tasks<'a> {
         homes: &Homes,
     ) -> Result<RepartitionReport, RepartitionError> {
         let layout = homes.layout();
-        if self.pipeline.policy.sources.is_some() {
-            // The first writer does not know the new partitions.
-            self.writer = Some(RepartitionWriter::open(
-                &self.topology.kafka,
-                self.pipeline,
-            )?);
-        }
         let moving = Stage::Moving(layout.partitioner, layout.partitions);
         self.write(layout.all().map(|task| stage(task, moving)))?;
         let mut cases = CaseMover::read(self.cases.take(), &self.logs, self.pipeline, layout)?;
