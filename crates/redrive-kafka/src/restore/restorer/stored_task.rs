@@ -6,7 +6,7 @@ use crate::client::raw::DescribedTopic;
 use crate::restore::committed::Committed;
 use crate::restore::entries::{GrowthWait, NotRead, Positions, RestoredState};
 use crate::restore::restorer::RestoreLoop;
-use crate::restore::restorer::growth::Pauses;
+use crate::restore::restorer::growth::{self, Pauses};
 use redrive_core::record::position::{InitialPartitionCount, Lane, Partition};
 use redrive_core::state::commit_mark::{CommitMark, Parking, ResumeState};
 use redrive_core::state::deferred::SourceId;
@@ -74,9 +74,9 @@ impl<'a> StoredTask<'a> {
         let has_unordered_retries =
             has_unordered_retries(&policy.order, mark, keys.as_deref(), had_offset_guard);
         let source = stored.topics.get(&Lane::Source);
-        let placement = restorer.placement_check(source, initial_partitions, placed)?;
+        let placement = growth::placement_check(restorer, source, initial_partitions, placed)?;
         let inherited = if stored.has_never_run() && !initial_partitions.includes(partition) {
-            restorer.inherited_pauses(partition)?
+            growth::inherited_pauses(restorer, partition)?
         } else {
             Pauses::default()
         };
@@ -186,10 +186,12 @@ impl<'a> StoredTask<'a> {
             (None, Some(position)) if self.old_source().is_none() || keeps_state => {
                 Ok(position.founding)
             }
-            (None, _) => match self.restorer.initial_partitions_in_state(self.partition)? {
-                Some(initial) => Ok(initial),
-                None => self.restorer.initial_partitions().map_err(NotRead::Never),
-            },
+            (None, _) => {
+                match growth::initial_partitions_in_state(self.restorer, self.partition)? {
+                    Some(initial) => Ok(initial),
+                    None => self.restorer.initial_partitions().map_err(NotRead::Never),
+                }
+            }
         }
     }
 
