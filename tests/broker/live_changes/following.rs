@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use super::{DELAYED, KEYS, Scene, assert_printed};
+use super::{DELAYED, KEYS, Scene, assert_printed, command};
 use crate::binary::Binary;
 use crate::process::eventually;
 use crate::stopwatch::{Stopwatch, assert_within};
@@ -321,12 +321,21 @@ mod full {
         await_dead_letters(&scene, KEYS.try_into().unwrap());
 
         let origin = format!("{}/0/0-{end}", scene.source);
-        let (code, printed) = scene.command(&format!(
-            "resend --origin {origin} --send-overtaken --ticket OPS-1 --yes"
-        ));
+        let arguments = format!("resend --origin {origin} --send-overtaken --ticket OPS-1 --yes");
+        let topology = scene.text();
+        // The command waits for the results of its records.
+        let resend = thread::spawn(move || command(&topology, &arguments));
 
+        scene.await_status(&format!("held: predecessor {end}"));
+        assert_eq!(scene.table.successes.load(Ordering::SeqCst), KEYS);
+        scene.table.rejected.lock().unwrap().clear();
+        let replay = scene.command("dlq replay --all --ticket OPS-1 --yes");
+        assert_printed(replay, 0, "");
+        eventually("the resend ends", || resend.is_finished());
+        let (code, printed) = resend.join().unwrap();
         assert!(code < 2, "{printed}");
-        let successes = scene.table.successes.load(Ordering::SeqCst);
-        assert_eq!(successes, KEYS, "{printed}");
+        let history = scene.table.history.lock().unwrap();
+        let resent = history.values().filter(|calls| **calls == [1, 2, 1]);
+        assert_eq!(resent.count(), end, "{history:?}");
     }
 }
