@@ -326,7 +326,8 @@ mod full {
         // The command waits for the results of its records.
         let resend = thread::spawn(move || command(&topology, &arguments));
 
-        scene.await_status(&format!("held: predecessor {end}"));
+        let held = format!("held: predecessor {end}");
+        eventually(&held, || scene.command("status").1.contains(&held));
         assert_eq!(scene.table.successes.load(Ordering::SeqCst), KEYS);
         scene.table.rejected.lock().unwrap().clear();
         let replay = scene.command("dlq replay --all --ticket OPS-1 --yes");
