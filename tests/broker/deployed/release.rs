@@ -173,7 +173,7 @@ impl Release {
     /// Builds a container's command. It sees only the resources of `hook`, or those of the release
     /// if `hook` is empty.
     fn command(&self, pod: &Value, container: &Value, hook: &str, ordinal: u32) -> Command {
-        let data = |kind: &str, name: &Value| {
+        let data = |kind: &str, name: &Value, hook: &str| {
             let is_there = |object: &Value| {
                 object["metadata"]["annotations"]["helm.sh/hook"]
                     .as_str()
@@ -193,7 +193,7 @@ impl Release {
             let folder = inside(text(&mount["mountPath"]));
             fs::create_dir_all(&folder).unwrap();
             let files = match volume.get("configMap") {
-                Some(source) => data("ConfigMap", &source["name"]).clone(),
+                Some(source) => data("ConfigMap", &source["name"], hook).clone(),
                 None => annotation_files(pod, &volume["downwardAPI"]),
             };
             for (name, content) in files.as_object().unwrap() {
@@ -211,13 +211,24 @@ impl Release {
             .stdin(Stdio::null());
         for variable in items(&container["env"]) {
             let secret = &variable["valueFrom"]["secretKeyRef"];
+            let deployed = &variable["valueFrom"]["configMapKeyRef"];
             let field = &variable["valueFrom"]["fieldRef"];
             let value = match variable["value"].as_str() {
                 Some(path) if path.starts_with('/') => inside(path),
                 Some(value) => value.to_owned(),
                 None if secret.is_object() => {
-                    let encoded = text(&data("Secret", &secret["name"])[text(&secret["key"])]);
+                    let encoded =
+                        text(&data("Secret", &secret["name"], hook)[text(&secret["key"])]);
                     String::from_utf8(BASE64_STANDARD.decode(encoded).unwrap()).unwrap()
+                }
+                None if deployed.is_object() => {
+                    // As in an upgrade to the same values, the release's ConfigMap exists already.
+                    let map = data("ConfigMap", &deployed["name"], "");
+                    let Some(value) = map[text(&deployed["key"])].as_str() else {
+                        assert_eq!(deployed["optional"], true);
+                        continue;
+                    };
+                    value.to_owned()
                 }
                 None => {
                     assert_eq!(
