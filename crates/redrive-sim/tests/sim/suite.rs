@@ -1,5 +1,7 @@
 //! The seeds of each test, and which of them the gate runs.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::coverage::Situation;
@@ -142,9 +144,15 @@ pub(crate) fn assert_reached_or_pinned(
         .into_iter()
         .filter(|situation| !totals.reached.contains_key(situation))
         .map(|situation| (situation, seeds.clone()));
+    // Each seed runs once for all situations.
+    let reached = RefCell::new(BTreeMap::new());
     pinned::assert_revealed(name, rare, |situation, seed| {
-        let passed = run(seed, None, None).unwrap_or_else(|failure| panic!("{failure}"));
-        passed.reached.contains(situation)
+        let mut reached = reached.borrow_mut();
+        let of_seed = reached.entry(seed).or_insert_with(|| {
+            let passed = run(seed, None, None).unwrap_or_else(|failure| panic!("{failure}"));
+            passed.reached
+        });
+        of_seed.contains(situation)
     });
 }
 

@@ -9,8 +9,10 @@ mod grow;
 mod order;
 mod reset;
 mod rows;
+mod state;
 mod tears;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use redrive_core::worker::event::Restored;
 use self::grow::Growing;
 use self::reset::Resets;
 use self::rows::Rows;
+use self::state::StateReader;
 use self::tears::Tears;
 use crate::cluster::TopicPartition;
 use crate::exemption::Exemption;
@@ -39,6 +42,7 @@ pub(crate) struct Changes {
     pub(crate) rows: Rows,
     pub(crate) tears: Tears,
     resets: Resets,
+    state: RefCell<StateReader>,
     /// The result of the last check for the end of the run.
     has_ended: bool,
     /// Whether it has ended with a stopped key.

@@ -226,18 +226,6 @@ impl World {
         }));
     }
 
-    pub(super) fn state_snapshot(&self) -> StateSnapshot {
-        let mut snapshot = StateSnapshot::default();
-        for partition in 0..self.plan.partitions {
-            for record in self.committed_records(Topic::State, partition) {
-                let key = record.key.as_deref().expect("a key");
-                let headers = || record.headers.clone();
-                snapshot.take(Partition(partition), key, record.value.as_deref(), headers);
-            }
-        }
-        snapshot
-    }
-
     /// Whether a held record is left that no dead letter stops.
     pub(super) fn has_releasable_records(&self) -> bool {
         (0..self.plan.partitions).any(|partition| {

@@ -49,8 +49,16 @@ impl World {
         if self.now < growth.led_from || is_pending {
             return false;
         }
-        let state = self.state_snapshot();
-        if self.changes.growing.leader.planner.is_none() && !self.needs_leader(&state) {
+        let mut reader = self.changes.state.take();
+        let state = reader.catch_up(self);
+        let has_grown = self.lead_from(state);
+        *self.changes.state.get_mut() = reader;
+        has_grown
+    }
+
+    fn lead_from(&mut self, state: &StateSnapshot) -> bool {
+        let growth = self.plan.growth().expect("a growth");
+        if self.changes.growing.leader.planner.is_none() && !self.needs_leader(state) {
             return true;
         }
         let leader = &mut self.changes.growing.leader;
@@ -61,20 +69,20 @@ impl World {
             metadata_age: growth.metadata_age(),
         }));
         let is_closing = leader.is_closing;
-        if self.leader_dies(3) || is_closing && !self.close_tasks(&state) {
+        if self.leader_dies(3) || is_closing && !self.close_tasks(state) {
             return false;
         }
-        match self.survey(&state) {
-            Survey::Plan(plan) if is_closing => self.run_round(&state, &plan),
+        match self.survey(state) {
+            Survey::Plan(plan) if is_closing => self.run_round(state, &plan),
             Survey::Plan(plan) => match plan.step {
                 Step::Round => {
                     self.changes.growing.leader.is_closing = true;
-                    self.close_tasks(&state);
+                    self.close_tasks(state);
                 }
                 Step::Wait => {}
                 Step::Done => self.changes.growing.leader.planner = None,
             },
-            Survey::Refused(refusal) => self.take_refusal(&state, refusal),
+            Survey::Refused(refusal) => self.take_refusal(state, refusal),
         }
         false
     }

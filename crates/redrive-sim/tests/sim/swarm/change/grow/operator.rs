@@ -29,8 +29,13 @@ impl World {
         if !is_present {
             return;
         }
+        let is_strict = self.plan.policy.order.is_strict();
+        let letters = self.dead_letters();
+        if letters.is_empty() || !is_strict && letters.len() == self.changes.growing.replayed.len() {
+            return;
+        }
         let cases = self.stored_cases();
-        for (partition, letter) in self.dead_letters() {
+        for (partition, letter) in letters {
             let id = case_id(&letter);
             let Some(case) = cases.get(&id) else {
                 continue;
@@ -41,7 +46,6 @@ impl World {
             }
             let replayed = &mut self.changes.growing.replayed;
             let is_new = replayed.insert((partition, letter.record.offset.0));
-            let is_strict = self.plan.policy.order.is_strict();
             if !is_new && !is_strict {
                 continue;
             }
