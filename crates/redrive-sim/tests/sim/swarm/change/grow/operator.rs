@@ -31,7 +31,8 @@ impl World {
         }
         let is_strict = self.plan.policy.order.is_strict();
         let letters = self.dead_letters();
-        if letters.is_empty() || !is_strict && letters.len() == self.changes.growing.replayed.len() {
+        if letters.is_empty() || !is_strict && letters.len() == self.changes.growing.replayed.len()
+        {
             return;
         }
         let cases = self.stored_cases();
