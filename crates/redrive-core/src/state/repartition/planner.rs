@@ -105,10 +105,12 @@ impl Plan {
         self.turns.get(&(task, key)).copied()
     }
 
-    /// Whether a record that is deferred for its turn would continue.
+    /// Whether a record that is deferred for its turn would continue, or a version gap could time out.
     fn frees_records(&self, snapshot: &StateSnapshot, policy: &Policy) -> bool {
         let deferred = snapshot.deferred_keys(&policy.source);
         let deferring = BTreeSet::from_iter(deferred.iter().map(|(_, task)| *task));
+        let held = snapshot.waiting.iter().map(|((.., on), key)| (*on, *key));
+        let held = BTreeSet::from_iter(held);
         snapshot.turns().any(|(task, key, turn)| {
             let may_wait = match policy.order.key {
                 OrderKey::Record => deferred.contains(&(key.digest(), task)),
@@ -117,7 +119,10 @@ impl Plan {
             let next = self
                 .turn(task, key)
                 .map_or(Access::Kept, |next| next.access);
-            may_wait && ![Access::Kept, next].contains(&turn.access) && next != Access::Awaited
+            let has_gap = policy.order.mode.is_contiguous() && held.contains(&(task, key));
+            (may_wait || has_gap && next == Access::Kept)
+                && ![Access::Kept, next].contains(&turn.access)
+                && next != Access::Awaited
         })
     }
 }

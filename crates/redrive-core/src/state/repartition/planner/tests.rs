@@ -203,6 +203,15 @@ impl Scene {
     }
 }
 
+fn contiguous() -> OrderMode {
+    OrderMode::Contiguous(Contiguous {
+        version: vec![Source::Header(HeaderName::new("rev"))],
+        gap_timeout: Duration::MAX,
+        first: First::Any,
+        stale_output: None,
+    })
+}
+
 fn access(plan: &Plan, task: Partition, key: &[u8]) -> Option<Access> {
     Some(plan.turn(task, KeyId::of(key))?.access)
 }
@@ -356,12 +365,7 @@ fn with_a_custom_partitioner_every_other_task_awaits_a_key_with_a_retry() {
 #[test]
 fn only_stored_versions_need_an_operator_for_a_custom_partitioner() {
     let mut scene = Scene::custom();
-    scene.policy.order.mode = OrderMode::Contiguous(Contiguous {
-        version: vec![Source::Header(HeaderName::new("rev"))],
-        gap_timeout: Duration::MAX,
-        first: First::Any,
-        stale_output: None,
-    });
+    scene.policy.order.mode = contiguous();
     assert!(matches!(scene.survey(), Survey::Refused(Refusal::Versions)));
     scene.planner.options.partitioner = Some(Partitioner::Custom);
     scene.step();
@@ -391,4 +395,28 @@ fn a_long_backlog_is_cut_at_one_time_in_all_partitions() {
     let plan = scene.step();
     assert_eq!(plan.reads(old), Reads::Until(stranded[20_000]));
     assert_eq!(plan.reads(new), Reads::Until(moved));
+}
+
+#[test]
+fn a_gap_stops_waiting_for_a_record_that_has_finished_without_its_turn() {
+    let (key, old) = (b"key-0", Partition(0));
+    let mut scene = Scene::custom();
+    scene.policy.order = contiguous().into();
+    scene.planner.options.partitioner = Some(Partitioner::Custom);
+    scene.send(old, key, Progress::Unread);
+    scene.send(Partition(4), key, Progress::Unread);
+    scene.step();
+    let plan = scene.step_after(METADATA_AGE + SETTLE);
+    assert!(matches!(access(&plan, old, key), Some(Access::Until(_))));
+    // The first record is held, and a filter has dropped the second.
+    scene.finish_records();
+    let id = KeyId::of(key);
+    let entry = (id, StateEntryKind::Held(3), old);
+    scene.snapshot.waiting.insert(entry, id);
+    let plan = scene.step();
+    assert_eq!(
+        (plan.step, access(&plan, old, key)),
+        (Step::Round, Some(Access::Kept))
+    );
+    assert_eq!(scene.step().step, Step::Wait);
 }
