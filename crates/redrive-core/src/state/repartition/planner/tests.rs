@@ -133,7 +133,7 @@ impl Scene {
             offset: Offset(0),
             standing: PositionAccuracy::Exact,
             at: Timestamp::from_millis(self.sent),
-            founding: InitialPartitionCount(NEW.get()),
+            founding: InitialPartitionCount(OLD.get()),
             topic: self.policy.source.clone(),
             id: Some(id),
         };
