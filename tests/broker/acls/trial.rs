@@ -219,10 +219,10 @@ impl Trial {
         self.kafka.grow(&self.topic("-in"), 2);
         // The same member, for the reason that `resume` has.
         let text = text.replace("'consumer'", "'classic'") + "\nworkers.session-timeout = '5m'";
-        let (process, log) = Binary::run_captured(&text, 0);
-        eventually("the worker adds partitions, or misses an ACL", || {
+        let (process, log) = Binary::run_captured_with(&text, 0, "info", &[]);
+        eventually("a round has ended, or the worker misses an ACL", || {
             let log = log.contents();
-            log.contains("the growth has finished") || log.contains(HINT)
+            log.contains("the producers of") || log.contains("the growth has finished") || log.contains(HINT)
         });
         assert_eq!(process.end().code(), Some(0));
         let log = log.contents();

@@ -304,9 +304,14 @@ impl<'a> LiveWorkers<'a> {
         if tasks.is_empty() {
             tasks.extend(self.owners.keys().copied().map(Partition));
         }
-        let causes = tasks
-            .into_iter()
-            .filter_map(|task| Some((task.0, seen(task).or_else(|| reported(task))?)));
+        let lacks_partitions = |(by, _): &(&str, String)| *by == BlockedBy::Partitions.as_str();
+        // The owner of the first task knows why it cannot add them.
+        let not_added = reported(Partition(0)).filter(lacks_partitions);
+        let cause = |task| match seen(task) {
+            Some(cause) if lacks_partitions(&cause) => not_added.clone().or(Some(cause)),
+            cause => cause.or_else(|| reported(task)),
+        };
+        let causes = tasks.into_iter().filter_map(|task| Some((task.0, cause(task)?)));
         let mut blocked: Vec<_> = grouped(causes)
             .into_iter()
             .map(|((by, why), tasks)| Blocked {
