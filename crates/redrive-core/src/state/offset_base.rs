@@ -183,6 +183,12 @@ impl OffsetBase {
         rest.0.is_empty().then_some(entry)
     }
 
+    /// The entry of a new task, which gets the state of its keys from the tasks with these entries.
+    pub(super) fn covering_least(others: impl Iterator<Item = Self>) -> Option<Self> {
+        let least = others.max_by_key(|other| other.first)?;
+        Some(Self { grown_at: Offset(0), ..least })
+    }
+
     pub(super) const fn is_from_clock(self) -> bool {
         self.base >= FIRST_CLOCK_BASE
     }

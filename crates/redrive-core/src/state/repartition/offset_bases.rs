@@ -22,7 +22,8 @@ pub fn bases_above_all_tasks(
         return Vec::new();
     }
     let uses_clock = snapshot.bases.values().any(|base| base.is_from_clock());
-    raise(snapshot, partitions, now, uses_clock)
+    let of_new_task = OffsetBase::covering_least(snapshot.bases.values().copied());
+    raise(snapshot, partitions, now, uses_clock, of_new_task)
 }
 
 /// Returns the entries that put all later versions above any that another cluster or lost state may
@@ -42,7 +43,7 @@ pub fn bases_above_lost_state(
     partitions: NonZeroU32,
     now: Timestamp,
 ) -> Vec<Put> {
-    raise(snapshot, partitions, now, true)
+    raise(snapshot, partitions, now, true, None)
 }
 
 fn raise(
@@ -50,6 +51,7 @@ fn raise(
     partitions: NonZeroU32,
     now: Timestamp,
     uses_clock: bool,
+    of_new_task: Option<OffsetBase>,
 ) -> Vec<Put> {
     let bases = &snapshot.bases;
     // Every lane counts, because the source may have had another name.
@@ -60,7 +62,7 @@ fn raise(
         .chain(bases.values().map(|base| base.version(Offset(0))))
         .max();
     let put = |partition| {
-        let stored = bases.get(&partition).copied();
+        let stored = bases.get(&partition).copied().or(of_new_task);
         let raised = OffsetBase::raised(stored, highest, uses_clock.then_some(now));
         Put::new(partition, OFFSET_BASE_KEY.into(), Some(raised.to_bytes()))
     };
