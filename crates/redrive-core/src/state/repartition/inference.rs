@@ -17,11 +17,10 @@ const SAMPLE: i64 = 300;
 const KEYS_PER_STRAY: usize = 20;
 
 /// Returns the known partitioners that fit, the likeliest first. `counts` are the partition counts before
-/// and after the growth. The source had `initial` partitions when the pipeline first started.
+/// and after the growth.
 pub(super) fn fitting<L: Logs>(
     logs: &L,
     by: &OrderKey,
-    initial: u32,
     counts: [NonZeroU32; 2],
 ) -> Result<Vec<Partitioner>, L::Error> {
     let [_, newest] = counts;
@@ -40,7 +39,7 @@ pub(super) fn fitting<L: Logs>(
                 let explains = |count: NonZeroU32| partitioner.explains(key, record.on, count);
                 if !counts.into_iter().any(explains) {
                     *unlikely += 1;
-                    let mut all = (initial..newest.get()).filter_map(NonZeroU32::new);
+                    let mut all = (1..newest.get()).filter_map(NonZeroU32::new);
                     *unexplained += usize::from(!all.any(explains));
                 }
             }

@@ -151,15 +151,9 @@ impl Planner {
         let count = u32::try_from(source.len()).ok().and_then(NonZeroU32::new);
         let count = count.unwrap_or(NonZeroU32::MIN);
         let before = NonZeroU32::new(tasks).unwrap_or(count);
-        let initial = snapshot
-            .positions
-            .values()
-            .map(|position| position.founding.0)
-            .min();
         let fitting = inference::fitting(
             logs,
             &policy.order.key,
-            initial.unwrap_or(1),
             [before, count],
         )?;
         let layout = match self.choose(&fitting, policy, snapshot, count) {
