@@ -222,7 +222,9 @@ impl Trial {
         let (process, log) = Binary::run_captured_with(&text, 0, "info", &[]);
         eventually("a round has ended, or the worker misses an ACL", || {
             let log = log.contents();
-            log.contains("the producers of") || log.contains("the growth has finished") || log.contains(HINT)
+            log.contains("the producers of")
+                || log.contains("the growth has finished")
+                || log.contains(HINT)
         });
         assert_eq!(process.end().code(), Some(0));
         let log = log.contents();

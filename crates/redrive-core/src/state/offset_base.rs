@@ -186,7 +186,10 @@ impl OffsetBase {
     /// The entry of a new task, which gets the state of its keys from the tasks with these entries.
     pub(super) fn covering_least(others: impl Iterator<Item = Self>) -> Option<Self> {
         let least = others.max_by_key(|other| other.first)?;
-        Some(Self { grown_at: Offset(0), ..least })
+        Some(Self {
+            grown_at: Offset(0),
+            ..least
+        })
     }
 
     pub(super) const fn is_from_clock(self) -> bool {

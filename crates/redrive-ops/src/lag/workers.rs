@@ -311,7 +311,9 @@ impl<'a> LiveWorkers<'a> {
             Some(cause) if lacks_partitions(&cause) => not_added.clone().or(Some(cause)),
             cause => cause.or_else(|| reported(task)),
         };
-        let causes = tasks.into_iter().filter_map(|task| Some((task.0, cause(task)?)));
+        let causes = tasks
+            .into_iter()
+            .filter_map(|task| Some((task.0, cause(task)?)));
         let mut blocked: Vec<_> = grouped(causes)
             .into_iter()
             .map(|((by, why), tasks)| Blocked {

@@ -151,11 +151,7 @@ impl Planner {
         let count = u32::try_from(source.len()).ok().and_then(NonZeroU32::new);
         let count = count.unwrap_or(NonZeroU32::MIN);
         let before = NonZeroU32::new(tasks).unwrap_or(count);
-        let fitting = inference::fitting(
-            logs,
-            &policy.order.key,
-            [before, count],
-        )?;
+        let fitting = inference::fitting(logs, &policy.order.key, [before, count])?;
         let layout = match self.choose(&fitting, policy, snapshot, count) {
             Ok(partitioner) => Layout::new(partitioner, count),
             Err(refusal) => return Ok(Survey::Refused(refusal)),
