@@ -75,7 +75,7 @@ impl Mirrored {
         self
     }
 
-    /// `by` is `edit`, `replay`, or the name of whoever closes the case.
+    /// `by` is `edit`, `replay`, or the name of the operator who closes the case.
     fn step(mut self, number: u32, state: State, by: &str) -> Self {
         let holder = ["edit", "replay"].contains(&by).then(|| Holder {
             name: by.into(),
