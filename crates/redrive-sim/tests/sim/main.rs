@@ -246,10 +246,14 @@ fn regression_seeds_pass() {
 }
 
 fn assert_all_pass(seeds: &[u64]) {
-    for seed in seeds {
-        if let Err(failure) = run(*seed, None, None) {
-            panic!("{failure}");
-        }
+    let (_, failures) = run::run_all(seeds);
+    let failed = Vec::from_iter(
+        failures
+            .iter()
+            .map(|failure| (failure.seed, &failure.detail)),
+    );
+    if let Some(first) = failures.first() {
+        panic!("{first}\nall failures: {failed:#?}");
     }
 }
 

@@ -8,13 +8,18 @@
 //!
 //! Such a record is not where its partitioner puts it by the old count. So each of the usual
 //! partitioners is assumed until a record contradicts it, and that record waits for a fresh count. If
-//! none is left, every record with a key waits for a count that is newer than its fetch.
+//! none is left, or too few keys have confirmed one, each new key waits for a count that is newer than its
+//! fetch.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::ops::Range;
 
-use super::{Growth, Partitioner, Placed, Reads};
+use super::{Growth, KeyId, Partitioner, Placed, Reads};
 use crate::record::position::{Offset, Partition};
+
+/// A wrong partitioner explains this many keys of one partition in at most one case of 65,536.
+const TRUSTED_AFTER: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementCheck {
@@ -35,6 +40,8 @@ enum Rule {
     Known(Partitioner, Offset),
     Assumed {
         candidates: Vec<Partitioner>,
+        /// The first keys that the partition has had by the old count.
+        own_keys: BTreeSet<KeyId>,
         /// The records before this offset were written while the source had no more partitions.
         verified: Offset,
         /// What the pending lookup of the partition count can verify.
@@ -61,6 +68,7 @@ impl PlacementCheck {
     pub fn new(started: u32, source: NonZeroU32, placed: Option<Placed>) -> Self {
         let assumed = || Rule::Assumed {
             candidates: Partitioner::KNOWN.to_vec(),
+            own_keys: BTreeSet::new(),
             verified: Offset(0),
             asked: None,
         };
@@ -147,34 +155,42 @@ impl PlacementCheck {
                     PlacementVerdict::Misplaced
                 }
             }
-            Rule::Assumed { .. } if key.is_none() => PlacementVerdict::Read,
             Rule::Assumed {
                 candidates,
+                own_keys,
                 verified,
                 asked,
             } => {
+                let Some(id) = key.map(KeyId::of) else {
+                    return PlacementVerdict::Read;
+                };
                 let holds = |partitioner: &Partitioner| explains(*partitioner, self.tasks);
+                let is_trusted = own_keys.len() >= TRUSTED_AFTER;
                 if offset < *verified {
                     candidates.retain(holds);
+                    if !is_trusted {
+                        own_keys.insert(id);
+                    }
+                    return PlacementVerdict::Read;
+                }
+                let fits = is_trusted && !candidates.is_empty() && candidates.iter().all(holds);
+                if fits || self.tasks == NonZeroU32::MIN || own_keys.contains(&id) {
                     return PlacementVerdict::Read;
                 }
                 if has_grown {
-                    let has_moved_here = |partitioner: &Partitioner| {
-                        !holds(partitioner) && explains(*partitioner, self.source)
+                    // With a multiple, a hash moves keys only to the new partitions.
+                    let is_multiple = self.source.get() % self.tasks == 0;
+                    return if is_multiple && candidates.iter().any(holds) {
+                        PlacementVerdict::Read
+                    } else {
+                        PlacementVerdict::Grown
                     };
-                    if candidates.iter().any(has_moved_here) || !candidates.iter().any(holds) {
-                        return PlacementVerdict::Grown;
-                    }
-                    candidates.retain(holds);
-                    PlacementVerdict::Read
-                } else if !candidates.is_empty() && candidates.iter().all(holds) {
-                    PlacementVerdict::Read
-                } else if asked.is_some() {
-                    PlacementVerdict::AwaitLookup
-                } else {
-                    *asked = Some(fetched.end);
-                    PlacementVerdict::LookUp
                 }
+                if asked.is_some() {
+                    return PlacementVerdict::AwaitLookup;
+                }
+                *asked = Some(fetched.end);
+                PlacementVerdict::LookUp
             }
         }
     }
@@ -213,18 +229,30 @@ mod tests {
     /// A task of two that has learnt that its producers use Java's partitioner.
     fn with_java() -> PlacementCheck {
         let mut check = PlacementCheck::new(2, count(2), None);
-        let java = key(&[
-            (Partitioner::Java, 2, true),
-            (Partitioner::Librdkafka, 2, false),
-            (Partitioner::Fnv1a, 2, false),
-        ]);
-        assert_eq!(verdict_at(&mut check, 0, &java), LookUp);
+        let keys = (0..).map(|number| format!("first-{number}").into_bytes());
+        let own = keys.filter(|key| Partitioner::Java.explains(key, TASK, count(2)));
+        let own = Vec::from_iter(own.take(TRUSTED_AFTER));
+        assert_eq!(verdict_at(&mut check, 0, &own[0]), LookUp);
         check.on_count(count(2));
-        assert_eq!(verdict_at(&mut check, 0, &java), AwaitLookup);
+        assert_eq!(verdict_at(&mut check, 0, &own[0]), AwaitLookup);
         check.on_lookup(count(2));
-        assert_eq!(verdict_at(&mut check, 0, &java), Read);
-        assert_eq!(verdict(&mut check, &java), Read);
+        for key in &own {
+            assert_eq!(verdict_at(&mut check, 0, key), Read);
+        }
+        assert_eq!(
+            verdict(&mut check, &key(&[(Partitioner::Java, 2, true)])),
+            Read
+        );
         check
+    }
+
+    #[test]
+    fn a_task_that_starts_after_a_growth_trusts_no_partitioner_that_fits_by_chance() {
+        let fitting = key(&Partitioner::KNOWN.map(|by| (by, 2, true)));
+        for (partitions, expected) in [(3, Grown), (4, Read)] {
+            let mut check = PlacementCheck::new(2, count(partitions), None);
+            assert_eq!(verdict(&mut check, &fitting), expected);
+        }
     }
 
     #[test]
@@ -253,9 +281,10 @@ mod tests {
         assert_eq!(verdict_at(&mut check, 0, &unexplained), Read);
         assert_eq!(verdict_at(&mut check, 1, &unexplained), Read);
         assert_eq!(check.check(TASK, Offset(2)..Offset(4), None), Read);
-        assert_eq!(verdict_at(&mut check, 3, &unexplained), LookUp);
-        check.on_lookup(count(4));
-        assert_eq!(verdict_at(&mut check, 3, &unexplained), Grown);
+        assert_eq!(verdict_at(&mut check, 3, &unexplained), Read);
+        assert_eq!(verdict_at(&mut check, 3, b"another"), LookUp);
+        check.on_lookup(count(3));
+        assert_eq!(verdict_at(&mut check, 3, b"another"), Grown);
     }
 
     #[test]

@@ -7,9 +7,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use redrive_core::config::policy::OrderMode;
-use redrive_sim::swarm::FIRST_RECORDED_SEED;
 
-use super::{FIRST_SEED, completeness};
+use super::{FIRST_SEED, change, completeness};
 use crate::coverage::Situation;
 use crate::plan::Plan;
 use crate::planted_bugs::Bug;
@@ -111,7 +110,7 @@ fn every_check_holds_for_any_subset_of_settings() {
     let totals = run_seeds(selected(1).unwrap_or(0..IN_GATE));
     let expected = SITUATIONS.map(Situation::Swarm).into_iter();
     let expected = expected.chain(completeness::expected());
-    let seeds = FIRST_RECORDED_SEED..FIRST_RECORDED_SEED + SEEDS;
+    let seeds = FIRST_SEED + IN_GATE..FIRST_SEED + SEEDS;
     assert_reached_or_pinned("rare-swarm", &totals, expected, seeds);
 }
 
@@ -133,9 +132,24 @@ fn every_planted_bug_fails_its_check() {
             .iter()
             .find(|(listed, _)| listed == bug)
             .unwrap();
-        run(seed, Some(*bug), None).is_err_and(|failure| failure.kind.to_string() == *check)
+        may_reveal(*bug, seed)
+            && run(seed, Some(*bug), None).is_err_and(|failure| failure.kind.to_string() == *check)
             && run(seed, None, None).is_ok()
     });
+}
+
+/// Only the run with a change can show a bug in a change, and it is much shorter than all runs of a seed.
+fn may_reveal(bug: Bug, seed: u64) -> bool {
+    let fails = |plan: Plan| {
+        let failure = change::run(plan, Some(bug), None).err();
+        failure
+            .inspect(|failure| println!("{bug:?} fails {seed} with {}", failure.kind))
+            .is_some()
+    };
+    let plan = Plan::new(seed);
+    let mut plans = plan.with_strict_order().into_iter().chain([plan]);
+    !matches!(bug, Bug::MovedKeysRead | Bug::EarlierRetriesIgnored)
+        || plans.any(|plan| plan.with_change().is_some_and(fails))
 }
 
 /// Runs every seed, counted from 0. Fails on an unlisted failure, and on a listed seed that passes.
