@@ -5,13 +5,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
 use redrive_core::config::policy::{OrderKey, OrderMode, OrderPolicy, Policy};
 use redrive_core::state::repartition::Partitioner;
 
 use super::actions::Action;
 use super::growth::Growth;
 use super::reset::Reset;
-use crate::plan::{Fault, Plan};
+use crate::out_of_order::{CommitOrders, SlowCalls};
+use crate::plan::{Fault, Plan, Shutdown};
 use crate::random::Random;
 
 #[derive(Clone, Debug)]
@@ -76,10 +78,27 @@ impl Plan {
             return None;
         }
         let at = random.time(self.faults_end / 4, self.faults_end);
-        let action = (at, Action::Reset(Reset::draw(random)));
+        let mut reset = Reset::draw(random);
         let mut plan = self.judged_by_rows().changed(Change::Reset, random)?;
-        plan.swarm.as_mut()?.actions.push(action);
+        if !plan.is_calm() && random.chance(40) {
+            // Only a kill leaves finished offsets behind, since a shutdown waits for the calls.
+            reset.shutdown = Shutdown::Killed;
+            plan.finish_out_of_order();
+        }
+        plan.swarm
+            .as_mut()?
+            .actions
+            .push((at, Action::Reset(reset)));
         Some(plan)
+    }
+
+    /// Makes records finish behind slow calls for much of the run.
+    fn finish_out_of_order(&mut self) {
+        let calls = self.out_of_order.as_mut().expect("a feature of every seed");
+        calls.orders = CommitOrders::All(CommitOrder::Key);
+        calls.limits = OutOfOrderLimits::default();
+        calls.slow_calls = SlowCalls::Percent(20);
+        calls.tail = Duration::from_secs(30);
     }
 
     /// Leaves out what only the checker could follow.

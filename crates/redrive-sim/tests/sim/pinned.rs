@@ -49,8 +49,8 @@ pub(crate) fn assert_revealed<T: Debug>(
         println!("{prefix}{seed}");
         writeln!(lines, "{prefix}{seed}").unwrap();
     }
-    assert!(problems.is_empty(), "{}:\n{problems}", file.display());
     if records {
         fs::write(&file, lines).unwrap();
     }
+    assert!(problems.is_empty(), "{}:\n{problems}", file.display());
 }

@@ -144,8 +144,6 @@ pub(crate) fn assert_reached_or_pinned(
         .into_iter()
         .filter(|situation| !totals.reached.contains_key(situation))
         .map(|situation| (situation, seeds.clone()));
-    let rare = Vec::from_iter(rare);
-    println!("{name}: {} situations are rare: {rare:?}", rare.len());
     // Each seed runs once for all situations.
     let reached = RefCell::new(BTreeMap::new());
     pinned::assert_revealed(name, rare, |situation, seed| {

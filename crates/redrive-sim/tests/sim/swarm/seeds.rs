@@ -7,12 +7,13 @@ use std::ops::Range;
 use std::path::Path;
 
 use redrive_core::config::policy::OrderMode;
+use redrive_sim::swarm::interruption::Interruption;
 
-use super::{FIRST_SEED, change, completeness};
+use super::{FIRST_SEED, change, completeness, interruption};
 use crate::coverage::Situation;
 use crate::plan::Plan;
 use crate::planted_bugs::Bug;
-use crate::run::{Totals, run, run_all};
+use crate::run::{Failure, Totals, run, run_all};
 use crate::suite::{assert_reached_or_pinned, selected};
 use crate::{SEEDS, number_from, pinned};
 
@@ -132,24 +133,31 @@ fn every_planted_bug_fails_its_check() {
             .iter()
             .find(|(listed, _)| listed == bug)
             .unwrap();
+        let fails_its_check = |failure: Failure| {
+            println!("{bug:?} fails seed {seed} with `{}`", failure.kind);
+            failure.kind.to_string() == *check
+        };
         may_reveal(*bug, seed)
-            && run(seed, Some(*bug), None).is_err_and(|failure| failure.kind.to_string() == *check)
+            && run(seed, Some(*bug), None).is_err_and(fails_its_check)
             && run(seed, None, None).is_ok()
     });
 }
 
-/// Only the run with a change can show a bug in a change, and it is much shorter than all runs of a seed.
+/// Some bugs show only in one of a seed's runs, which is much shorter than all of them.
 fn may_reveal(bug: Bug, seed: u64) -> bool {
-    let fails = |plan: Plan| {
-        let failure = change::run(plan, Some(bug), None).err();
-        failure
-            .inspect(|failure| println!("{bug:?} fails {seed} with {}", failure.kind))
-            .is_some()
-    };
     let plan = Plan::new(seed);
     let mut plans = plan.with_strict_order().into_iter().chain([plan]);
-    !matches!(bug, Bug::MovedKeysRead | Bug::EarlierRetriesIgnored)
-        || plans.any(|plan| plan.with_change().is_some_and(fails))
+    match bug {
+        Bug::MovedKeysRead | Bug::EarlierRetriesIgnored => plans.any(|plan| {
+            let changed = plan.with_change();
+            changed.is_some_and(|plan| change::run(plan, Some(bug), None).is_err())
+        }),
+        Bug::LaterRecordsNotRepeated | Bug::EditsForgotten => plans.any(|plan| {
+            let event = Interruption::draw(&plan);
+            event.is_some_and(|event| interruption::run(&event, Some(bug), None).is_err())
+        }),
+        _ => true,
+    }
 }
 
 /// Runs every seed, counted from 0. Fails on an unlisted failure, and on a listed seed that passes.
