@@ -178,13 +178,7 @@ impl PlacementCheck {
                     return PlacementVerdict::Read;
                 }
                 if has_grown {
-                    // With a multiple, a hash moves keys only to the new partitions.
-                    let is_multiple = self.source.get() % self.tasks == 0;
-                    return if is_multiple && candidates.iter().any(holds) {
-                        PlacementVerdict::Read
-                    } else {
-                        PlacementVerdict::Grown
-                    };
+                    return PlacementVerdict::Grown;
                 }
                 if asked.is_some() {
                     return PlacementVerdict::AwaitLookup;
@@ -249,9 +243,10 @@ mod tests {
     #[test]
     fn a_task_that_starts_after_a_growth_trusts_no_partitioner_that_fits_by_chance() {
         let fitting = key(&Partitioner::KNOWN.map(|by| (by, 2, true)));
-        for (partitions, expected) in [(3, Grown), (4, Read)] {
+        // Even with a multiple, a custom partitioner can move a key between the old partitions.
+        for partitions in [3, 4] {
             let mut check = PlacementCheck::new(2, count(partitions), None);
-            assert_eq!(verdict(&mut check, &fitting), expected);
+            assert_eq!(verdict(&mut check, &fitting), Grown);
         }
     }
 
