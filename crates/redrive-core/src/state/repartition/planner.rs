@@ -246,7 +246,9 @@ impl Planner {
         let fits = stored
             .filter(|stored| fitting.contains(stored))
             .or(fitting.first().copied());
-        let was_custom = stored == Some(Partitioner::Custom);
+        // The tasks of an interrupted move stay closed until a round finishes it.
+        let begun = snapshot.unfinished().map(|(partitioner, _)| partitioner);
+        let was_custom = [stored, begun].contains(&Some(Partitioner::Custom));
         let chosen = match (self.options.partitioner, fits) {
             _ if order.key == OrderKey::Partition => return Ok(Partitioner::Java),
             (Some(named), _) if named == Partitioner::Custom || fitting.contains(&named) => named,

@@ -5,7 +5,7 @@ use super::*;
 use crate::config::policy::{Contiguous, First, OrderMode, Source, fixture};
 use crate::record::HeaderName;
 use crate::record::position::{InitialPartitionCount, TopicId};
-use crate::state::repartition::{Progress, SourceRecord};
+use crate::state::repartition::{Progress, STAGE_KEY, SourceRecord, Stage};
 use crate::state::{LanePosition, PositionAccuracy, position_key};
 use crate::time::Timestamp;
 
@@ -371,6 +371,18 @@ fn only_stored_versions_need_an_operator_for_a_custom_partitioner() {
     scene.step();
     scene.planner.options.partitioner = None;
     assert_eq!(scene.step().homes.layout().partitioner, Partitioner::Custom);
+}
+
+#[test]
+fn a_worker_finishes_a_move_that_an_operator_has_begun_with_a_custom_partitioner() {
+    let mut scene = Scene::custom();
+    scene.policy.order.mode = contiguous();
+    let moving = Stage::Moving(Partitioner::Custom, NEW).to_bytes();
+    scene
+        .snapshot
+        .take(Partition(0), STAGE_KEY, Some(&moving), Vec::new);
+    assert_eq!(scene.step().homes.layout().partitioner, Partitioner::Custom);
+    assert!(scene.snapshot.stages.is_empty());
 }
 
 #[test]
