@@ -174,6 +174,16 @@ fn a_new_partition_is_read_from_the_beginning_even_without_group_offsets() {
 }
 
 #[test]
+fn a_command_without_workers_leaves_them_the_wait_for_a_custom_partitioner() {
+    let scene = Repartition::new(&draft("guard = 'latest'"), ["custom", "murmur2_random"], 8);
+    scene.send(&["1"]);
+    scene.run_until_version("1");
+    scene.grow_source(3);
+    scene.assert_grow(&[], 0, "all tasks can run");
+    scene.assert_grow(&["--dry-run"], 1, "their partitioner is unknown");
+}
+
+#[test]
 fn a_new_task_waits_for_its_keys_even_without_group_offsets() {
     let kafka = Kafka::shared();
     let draft = draft("guard = \"latest\"");

@@ -144,7 +144,10 @@ impl Rounds<'_> {
             }
             if !self.tasks.has_workers() {
                 let reason = "the backlog is too long for one round\nhint: start the workers, which continue";
+                let is_custom = plan.homes.layout().partitioner == Partitioner::Custom;
                 return match self.request.until {
+                    // The workers wait for the producers, and then lift the limits.
+                    Until::Placed if is_custom => Ok(RepartitionOutcome::Done),
                     Until::Placed => Err(Interruption::Refused(reason.to_owned())),
                     Until::Finished => Err(Interruption::Cancelled),
                 };
@@ -207,16 +210,9 @@ impl Rounds<'_> {
                  hint: a newer redrive may have written it: run that version"
             )));
         }
-        // Without workers, no record is handled before the next run looks again.
-        let has_workers = self.tasks.has_workers();
-        let options = &mut self.planner.options;
-        options.settle = if has_workers {
+        // A worker that starts later notices a late producer, unless the partitioner is custom.
+        self.planner.options.settle = if self.tasks.has_workers() {
             self.request.settle
-        } else {
-            Duration::ZERO
-        };
-        options.metadata_age = if has_workers {
-            METADATA_AGE
         } else {
             Duration::ZERO
         };
