@@ -176,6 +176,9 @@ pub fn run(
     request: &RepartitionRequest,
     on_wait: &mut dyn FnMut(&[String]),
 ) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
+    let mut own = topology.clone();
+    own.pipelines = vec![pipeline.clone()];
+    let topology = &own;
     match pipeline.policy.sources {
         Some(_) => input_topic::run(topology, pipeline, request, on_wait),
         None if pipeline.policy.order.keeps_state() => {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::RepartitionError;
+use super::logs::partitions_of;
 use super::tasks::Tasks;
 use redrive_core::operator::case::{CaseBatch, CaseId, CaseMoves, case_of};
 use redrive_core::record::Record;
@@ -118,6 +119,5 @@ impl Cursor {
 
 /// The whole topic, once its open transactions have ended.
 fn settled(logs: &RangeReader, topic: &TopicName) -> Result<Vec<OffsetRange>, OpsError> {
-    let count = logs.partitions(topic)?.unwrap_or(0);
-    logs.settled(topic, &Vec::from_iter((0..).take(count).map(Partition)))
+    logs.settled(topic, &partitions_of(logs, topic)?)
 }

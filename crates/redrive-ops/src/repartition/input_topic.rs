@@ -26,9 +26,7 @@ pub(super) fn run(
     request: &RepartitionRequest,
     on_wait: &mut dyn FnMut(&[String]),
 ) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
-    let mut topology = topology.clone();
-    topology.pipelines = vec![pipeline.clone()];
-    let plan = admin::plan(&topology)?.released();
+    let plan = admin::plan(topology)?.released();
     if plan.verdict() == PlanVerdict::Refused {
         return Err(RepartitionError::TopicsDiffer);
     }
@@ -36,7 +34,7 @@ pub(super) fn run(
     let mut new = NewTasks {
         request,
         surveyor: Surveyor::open(&topology.kafka, pipeline, &plan)?,
-        tasks: Tasks::open(&topology, pipeline, request)?,
+        tasks: Tasks::open(topology, pipeline, request)?,
         plan,
         homes: Homes::new(Layout::new(Partitioner::Java, count)),
     };

@@ -147,6 +147,15 @@ impl Logs for KafkaLogs<'_> {
     }
 }
 
+/// Empty if the topic does not exist.
+pub(super) fn partitions_of(
+    logs: &RangeReader,
+    topic: &TopicName,
+) -> Result<Vec<Partition>, OpsError> {
+    let count = logs.partitions(topic)?.unwrap_or(0);
+    Ok((0..).take(count).map(Partition).collect())
+}
+
 /// Passes the uncommitted records of a lane to `each`.
 pub(super) fn each_waiting(
     logs: &RangeReader,
@@ -154,8 +163,7 @@ pub(super) fn each_waiting(
     topic: &TopicName,
     mut each: impl FnMut(Partition, Record),
 ) -> Result<(), OpsError> {
-    let count = logs.partitions(topic)?.unwrap_or(0);
-    let partitions = Vec::from_iter((0..).take(count).map(Partition));
+    let partitions = partitions_of(logs, topic)?;
     // Whatever leaves this lane before the read is in another one by then.
     let progress = retry_request(|| logs.progress(lane, topic, &partitions))?;
     let whole = logs.settled(topic, &partitions)?;

@@ -71,11 +71,9 @@ pub(super) fn run(
     request: &RepartitionRequest,
     on_wait: &mut dyn FnMut(&[String]),
 ) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
-    let mut topology = topology.clone();
-    topology.pipelines = vec![pipeline.clone()];
     let mut rounds = Rounds {
         request,
-        tasks: Tasks::open(&topology, pipeline, request)?,
+        tasks: Tasks::open(topology, pipeline, request)?,
         reader: RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?,
         planner: Planner::new(PlannerOptions {
             partitioner: request.partitioner,

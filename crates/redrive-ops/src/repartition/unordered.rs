@@ -11,8 +11,6 @@ pub(super) fn run(
     pipeline: &Pipeline,
     request: &RepartitionRequest,
 ) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
-    let mut topology = topology.clone();
-    topology.pipelines = vec![pipeline.clone()];
     let reader = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?;
     let count = reader.partitions(&pipeline.source)?;
     let count = u32::try_from(count.ok_or(RepartitionError::TopicsDiffer)?)?;
@@ -27,9 +25,9 @@ pub(super) fn run(
         ));
         RepartitionOutcome::Refused
     } else if !request.dry_run {
-        admin::add_partitions(&topology)?;
+        admin::add_partitions(topology)?;
         RepartitionOutcome::Done
-    } else if admin::missing_partitions(&topology)?.is_empty() {
+    } else if admin::missing_partitions(topology)?.is_empty() {
         RepartitionOutcome::Done
     } else {
         RepartitionOutcome::WouldChange
