@@ -200,5 +200,5 @@ export const STATES = {
     pipeline([finding('LSO_STUCK', 'an open transaction has pinned `source` for 3m', 'redrive lag invoices --partitions')],
       { name: 'invoices', load: { source: { uncommitted: 500, pinned_seconds: 180 } } }),
     pipeline([finding('BLOCKED', 'dead letters cannot be written', 'redrive status refunds')],
-      { name: 'refunds', blocked: [{ tasks: [4], by: 'dlq', why: 'not authorised to write `shop.refunds.dlq`' }], restoring: [5], on_trial: [6] })),
+      { name: 'refunds', blocked: [{ tasks: [4], by: 'dlq', why: 'not authorised to write `shop.refunds.dlq`' }], restoring: [5], growing: [7], on_trial: [6] })),
 };

@@ -31,7 +31,7 @@ const TOLD = {
 };
 /** The same for each pipeline of the state `several`. */
 const PAGES = {
-  refunds: /Dead letters · blocked .* Blocked · task 4 .* Restoring · task 5 Isolating · task 6/,
+  refunds: /Dead letters · blocked .* Blocked · task 4 .* Restoring · task 5 Growing · task 7 .* Isolating · task 6/,
   invoices: /[\d,]+ behind an open transaction .* source \/ 7 has ≤ 500 uncommitted/,
   payments: /payments Paused .* Paused · tasks 1, 2 · by on-call · ticket OPS-1/,
 };

@@ -54,6 +54,7 @@ function Tasks({ p }: { p: PipelineLag }): VNode | null {
     ...(holds(p, 'BLOCKED') ? p.blocked : []).map(({ tasks, why }) => line('Blocked', tasks, why)),
     ...p.paused.map(({ tasks, by, ticket }) => line('Paused', tasks, by && `by ${by}`, ticket && `ticket ${ticket}`)),
     line('Restoring', p.restoring),
+    line('Growing', p.growing, 'the source has gained partitions, and keys are moving to their new tasks'),
     line('Isolating', p.on_trial, 'records are handled one at a time, to find a poison pill that crashes the process'),
   ].filter(Boolean);
   return lines.length === 0 ? null : <section class="card part">
