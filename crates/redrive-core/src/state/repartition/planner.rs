@@ -299,6 +299,10 @@ impl Planner {
         now: Monotonic,
     ) -> bool {
         let has_arrived = has_arrived(layout, open.unwrap_or(&self.ends), &last_stranded);
+        if self.ends.len() != source.len() {
+            // The source has grown again, and the producers must learn that count too.
+            self.limited_since = None;
+        }
         self.ends = layout
             .all()
             .zip(source.iter().map(|partition| partition.end))

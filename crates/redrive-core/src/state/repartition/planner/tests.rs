@@ -70,6 +70,8 @@ struct Scene {
     planner: Planner,
     elapsed: Duration,
     sent: i64,
+    /// How many of the partitions exist so far.
+    partitions: usize,
 }
 
 fn offset(count: usize) -> Offset {
@@ -106,6 +108,7 @@ impl Scene {
             }),
             elapsed: Duration::ZERO,
             sent: 0,
+            partitions: 5,
         };
         for key in keys().take(100) {
             scene.send(place(&key), &key, Progress::Finished);
@@ -164,7 +167,8 @@ impl Scene {
                 is_unplaced: false,
             }
         };
-        self.topics.source = self.topics.records.iter().map(partition).collect();
+        let existing = self.topics.records.iter().take(self.partitions);
+        self.topics.source = existing.map(partition).collect();
         let tasks = if self.snapshot.placed.is_empty() {
             OLD
         } else {
@@ -360,6 +364,18 @@ fn with_a_custom_partitioner_every_other_task_awaits_a_key_with_a_retry() {
     scene.topics.retries = vec![(Partition(3), b"new".to_vec())];
     assert!(scene.step().turns.is_empty());
     assert_eq!(scene.step().step, Step::Done);
+}
+
+#[test]
+fn a_second_growth_restarts_the_wait_for_the_producers() {
+    let mut scene = Scene::custom();
+    scene.partitions = 4;
+    scene.planner.options.partitioner = Some(Partitioner::Custom);
+    scene.step();
+    scene.partitions = 5;
+    assert!(scene.step_after(METADATA_AGE).has_limits());
+    assert!(scene.step_after(SETTLE).has_limits());
+    assert!(!scene.step_after(METADATA_AGE).has_limits());
 }
 
 #[test]
