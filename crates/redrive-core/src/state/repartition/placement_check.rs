@@ -42,6 +42,8 @@ enum Rule {
         candidates: Vec<Partitioner>,
         /// The first keys that the partition has had by the old count.
         own_keys: BTreeSet<KeyId>,
+        /// The records before this offset may be placed by a count from before the last growth.
+        placed_from: Offset,
         /// The records before this offset were written while the source had no more partitions.
         verified: Offset,
         /// What the pending lookup of the partition count can verify.
@@ -69,6 +71,7 @@ impl PlacementCheck {
         let assumed = || Rule::Assumed {
             candidates: Partitioner::KNOWN.to_vec(),
             own_keys: BTreeSet::new(),
+            placed_from: placed.map_or(Offset(0), |placed| placed.reads.seen_before()),
             verified: Offset(0),
             asked: None,
         };
@@ -158,6 +161,7 @@ impl PlacementCheck {
             Rule::Assumed {
                 candidates,
                 own_keys,
+                placed_from,
                 verified,
                 asked,
             } => {
@@ -168,7 +172,7 @@ impl PlacementCheck {
                 let is_trusted = own_keys.len() >= TRUSTED_AFTER;
                 if offset < *verified {
                     candidates.retain(holds);
-                    if !is_trusted {
+                    if !is_trusted && offset >= *placed_from {
                         own_keys.insert(id);
                     }
                     return PlacementVerdict::Read;
@@ -280,6 +284,23 @@ mod tests {
         assert_eq!(verdict_at(&mut check, 3, b"another"), LookUp);
         check.on_lookup(count(3));
         assert_eq!(verdict_at(&mut check, 3, b"another"), Grown);
+    }
+
+    #[test]
+    fn a_key_that_has_left_with_one_growth_waits_when_the_next_brings_it_back() {
+        let placed = Placed {
+            partitioner: Partitioner::Custom,
+            partitions: count(3),
+            reads: Reads::PlacedFrom(Offset(10)),
+            source: None,
+            has_cases: true,
+        };
+        let mut check = PlacementCheck::new(2, count(3), Some(placed));
+        assert_eq!(verdict_at(&mut check, 8, b"left"), LookUp);
+        check.on_lookup(count(3));
+        assert_eq!(verdict_at(&mut check, 8, b"left"), Read);
+        check.on_count(count(5));
+        assert_eq!(verdict_at(&mut check, 10, b"left"), Grown);
     }
 
     #[test]
