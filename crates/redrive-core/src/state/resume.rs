@@ -109,6 +109,24 @@ impl StoredLane<'_> {
         }))
     }
 
+    /// The offset that an operator is to set for a lane that was found past the log end `end`.
+    ///
+    /// The log may have grown again by then. If it had lost finished offsets, new records have those,
+    /// and only a rewind makes the task forget them.
+    pub fn correction(&self, end: Offset) -> Offset {
+        let Some(checkpoint) = self.checkpoint.filter(|noted| noted.offset <= end) else {
+            return end;
+        };
+        let has_lost_finished = self
+            .at_checkpoint(checkpoint)
+            .is_ok_and(|last| last.end() > end);
+        if has_lost_finished && self.lane == Lane::Source && checkpoint.offset > self.log.start {
+            Offset(checkpoint.offset.0 - 1)
+        } else {
+            checkpoint.offset
+        }
+    }
+
     fn at_checkpoint(&self, checkpoint: &LanePosition) -> Result<Resume, BadFinishedOffsets> {
         let LanePosition {
             offset, standing, ..

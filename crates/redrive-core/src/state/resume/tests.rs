@@ -44,7 +44,11 @@ impl Scene {
         self.resume(Some((offset, OffsetWriter::Tool)))
     }
 
-    fn resume(&self, committed: Option<(i64, OffsetWriter)>) -> Found {
+    fn stored<T>(
+        &self,
+        committed: Option<(i64, OffsetWriter)>,
+        ask: impl FnOnce(&StoredLane<'_>) -> T,
+    ) -> T {
         let mut entries = FinishedEntries::default();
         entries.set("lane", self.entry.as_deref());
         let checkpoint = LanePosition {
@@ -67,7 +71,11 @@ impl Scene {
             entries: &entries,
             log: self.log.clone(),
         };
-        let resume = stored.resume().unwrap().unwrap();
+        ask(&stored)
+    }
+
+    fn resume(&self, committed: Option<(i64, OffsetWriter)>) -> Found {
+        let resume = self.stored(committed, |stored| stored.resume().unwrap().unwrap());
         let Ok(skipped) = resume.skipped(self.log.start, |range, finished| {
             let mut offsets = (range.start.0..range.end.0).map(Offset);
             let first = offsets.find(|at| !self.markers.contains(at) && !finished.contains(*at));
@@ -161,4 +169,13 @@ fn an_offset_in_a_truncated_log_is_a_repair() {
     scene.log.end = Offset(40);
     assert_eq!(scene.set_to(5), (fresh(5), 0, 0));
     assert_eq!(scene.set_to(10), (fresh(10), 0, 0));
+}
+
+#[test]
+fn the_correction_after_a_truncation_skips_no_record_once_the_log_has_grown_again() {
+    let scene = Scene::new(Lane::Source, Exact).with_finished();
+    let corrected = |end| scene.set_to(scene.stored(None, |lane| lane.correction(Offset(end))).0);
+    assert_eq!(corrected(5), (fresh(5), 0, 0));
+    assert_eq!(corrected(40), (fresh(9), 0, 0));
+    assert_eq!(corrected(61), (fresh(10), 50, 0));
 }

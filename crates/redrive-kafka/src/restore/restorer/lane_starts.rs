@@ -74,12 +74,21 @@ impl<'a> LaneStarts<'a> {
             }
             let checkpoint = self.checkpoint(lane);
             let checkpoint = checkpoint.filter(|noted| is_same_topic(noted.id, topic.id()));
-            let Some(resume) = self.resume(id, checkpoint, log)? else {
+            let name = self.restorer.pipeline.policy.name_of(lane);
+            let stored_lane = StoredLane {
+                lane,
+                name: &name,
+                committed: stored.committed.group_offset(lane),
+                checkpoint,
+                entries: &stored.finished,
+                log: log.start..log.end,
+            };
+            let Some(resume) = self.resume(partition, &stored_lane)? else {
                 let start = self.first_start(id, log, task)?;
                 task.lanes.push(LaneStart::Fresh(start));
                 continue;
             };
-            match self.past_end(id, &resume, checkpoint, log)? {
+            match self.past_end(id, &resume, &stored_lane)? {
                 Some(found) => past_end.push(found),
                 None => self.add(id, resume, checkpoint, log, task)?,
             }
@@ -115,28 +124,17 @@ impl<'a> LaneStarts<'a> {
     /// Returns `None` if the lane has no position.
     fn resume(
         &self,
-        LaneId { partition, lane }: LaneId,
-        checkpoint: Option<&LanePosition>,
-        log: LogRange,
+        partition: Partition,
+        stored: &StoredLane<'_>,
     ) -> Result<Option<Resume>, NotRead> {
         let pipeline = &self.restorer.pipeline;
-        let committed = self.stored.committed.group_offset(lane);
-        let name = pipeline.policy.name_of(lane);
-        let stored = StoredLane {
-            lane,
-            name: &name,
-            committed,
-            checkpoint,
-            entries: &self.stored.finished,
-            log: log.start..log.end,
-        };
         stored.resume().map_err(|bad| {
-            let topic = pipeline.topic_of(lane);
+            let topic = pipeline.topic_of(stored.lane);
             let group = &pipeline.group;
-            let offset = committed
+            let offset = stored.committed
                 .map(|committed| committed.offset)
-                .or_else(|| checkpoint.map(|noted| noted.offset))
-                .unwrap_or(log.start);
+                .or_else(|| stored.checkpoint.map(|noted| noted.offset))
+                .unwrap_or(stored.log.start);
             NotRead::Unusable(format!(
                 "`{topic}/{partition}`: {bad}; restore the state topic, or reset the offset of group \
                  `{group}` to {offset} to accept that later records are handled again"
@@ -149,15 +147,14 @@ impl<'a> LaneStarts<'a> {
         &self,
         id: LaneId,
         resume: &Resume,
-        checkpoint: Option<&LanePosition>,
-        log: LogRange,
+        stored: &StoredLane<'_>,
     ) -> Result<Option<PastEnd>, NotRead> {
         let committed = self.stored.committed.stood.get(&id.lane);
         let noted = committed.and_then(|committed| past_end::noted_end(&committed.metadata));
         let next = resume.end();
         let end = match noted {
             Some(end) => end,
-            None if next <= log.end => return Ok(None),
+            None if next <= stored.log.end => return Ok(None),
             None => {
                 let topic = self.restorer.pipeline.topic_of(id.lane);
                 let end = self.restorer.high_watermark(topic, id.partition)?;
@@ -181,7 +178,7 @@ impl<'a> LaneStarts<'a> {
             id,
             next,
             end,
-            correction: checkpoint.map_or(end, |noted| noted.offset.min(end)),
+            correction: stored.correction(end),
             note,
         }))
     }
