@@ -116,6 +116,28 @@ mod full {
     }
 
     #[test]
+    fn a_start_at_the_old_group_is_refused_after_a_kill_during_a_call() {
+        let mut test = deployment(|draft| draft.dynamic().default_timeouts());
+        test.produce([("k", "first")]);
+        let old = test.run(0);
+        test.await_outputs(1);
+        test.handler().hold();
+        test.produce([("k", "cut off")]);
+        eventually("the call runs", || test.handler().unanswered() == 1);
+        old.kill();
+        test.handler().release();
+
+        let start = format!("{{ group = '{}' }}", test.pipeline.group);
+        test.text = test.changed(|draft| draft.start(&start));
+        let successor = renamed(&test, "new", "");
+        eventually("the group has no members", || {
+            let (_, stdout, _) = redrive(&successor, &["topics", "apply"]);
+            !stdout.contains("is still running")
+        });
+        assert_cannot_start(&successor, "was not shut down gracefully");
+    }
+
+    #[test]
     fn a_start_at_the_old_group_waits_until_that_has_nothing_left() {
         let mut test = deployment(TopologyBuilder::dynamic);
         fill_tier(&test, &test.text, test.tier(0));

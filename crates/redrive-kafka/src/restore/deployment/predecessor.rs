@@ -3,7 +3,7 @@
 //! That is usually a rename. The new pipeline would handle the source again under other idempotency
 //! keys, or skip what the old one has not read, and the old retries would stay behind.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use super::{Leftover, TIMEOUT};
@@ -15,10 +15,10 @@ use crate::restore::comparison::{continuation, refuse};
 use crate::restore::entries::NotRead;
 use crate::restore::other_group::OtherGroup;
 use redrive_core::config::sources::CANARY;
-use redrive_core::record::position::{Partition, TopicName};
-use redrive_core::state::StateEntry;
+use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::finished::FinishedField;
+use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// A pipeline outside the file that has read a source of `pipeline`.
@@ -146,8 +146,16 @@ impl<'a> Predecessor<'a> {
         let lanes = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic));
         let backlog =
             tasks.backlog(|topic| lanes.contains(topic) && !pipeline.has_source(topic))?;
-        let unread = backlog.unread_topic(kafka, pipeline);
-        Ok(unread.map(|topic| format!("has unread records in `{topic}`")))
+        if let Some(topic) = backlog.unread_topic(kafka, pipeline) {
+            return Ok(Some(format!("has unread records in `{topic}`")));
+        }
+        let was_killed = offsets
+            .values()
+            .any(|stored| has_cut_calls(&stored.metadata))
+            || has_inexact_checkpoint(kafka, pipeline, self.old)
+                .map_err(|error| NotRead::Yet(error.to_string()))?;
+        let work = "was not shut down gracefully, so its last calls would repeat under new idempotency keys";
+        Ok(was_killed.then(|| work.to_owned()))
     }
 }
 
@@ -158,6 +166,40 @@ fn has_open_records(metadata: &str) -> bool {
     };
     let has_finished = !FinishedField::read(metadata).is_ok_and(|finished| finished.count == 0);
     has_finished || metadata.parse::<CommitMark>().is_ok_and(waits)
+}
+
+/// Whether the handler may have had calls for records after an offset with this metadata.
+fn has_cut_calls(metadata: &str) -> bool {
+    metadata.parse::<CommitMark>().is_ok_and(|mark| {
+        mark.resume == ResumeState::Stale
+            || mark.recovery.starts > 0
+            || mark.recovery.in_doubt_count > 0
+    })
+}
+
+/// Whether a task of `old` has stopped while it was handling records of its source.
+fn has_inexact_checkpoint(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    old: &Leftover,
+) -> Result<bool, OpsError> {
+    let Some(state) = old.topic("state") else {
+        return Ok(false);
+    };
+    let source = pipeline.policy.name_of(Lane::Source);
+    let reader = RangeReader::open(kafka, pipeline, Isolation::Committed)?;
+    let mut last = BTreeMap::new();
+    reader.read_all(&reader.bounds(&state)?, |task, record| {
+        if let Ok(StateEntry::Position { lane, position }) =
+            StateEntry::read(record.key.as_deref(), record.value.as_deref())
+            && lane == source
+        {
+            last.insert(task, position.map(|position| position.standing));
+        }
+    })?;
+    Ok(last
+        .into_values()
+        .any(|standing| standing == Some(PositionAccuracy::AtLeast)))
 }
 
 /// Whether the state of `old` has a position in a source. It outlives the offsets of a stopped pipeline.
@@ -221,6 +263,15 @@ mod tests {
             assert!(text.contains(line), "{text}");
             assert!(text.contains(r#"`separate-from = "old"`"#), "{text}");
         }
+    }
+
+    #[test]
+    fn a_mark_shows_the_calls_of_an_owner_that_has_crashed() {
+        let mark = |words: &str| format!("1 seq=1 by=0000000000000001 of=1{words}");
+        for words in [" starts=1", " doubt=3", " stale"] {
+            assert!(has_cut_calls(&mark(words)), "{words}");
+        }
+        assert!(!has_cut_calls(&mark("")));
     }
 
     #[test]
