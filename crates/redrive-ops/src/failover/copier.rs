@@ -29,7 +29,9 @@ use redrive_core::state::failover::CLOCK_SKEW;
 use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::consumer::FailureCopy;
-use redrive_core::worker::copier::{CopyMark, LIST_PARTITION, complete_list_mark};
+use redrive_core::worker::copier::{
+    CopyMark, LIST_PARTITION, PartitionerFit, TopicGrowth, complete_list_mark,
+};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
@@ -48,6 +50,7 @@ pub(super) struct Copier<'a> {
     copies: Vec<(Partition, Record)>,
     /// All missing records, by task.
     missing: BTreeMap<Partition, Vec<SourceRecord>>,
+    warnings: Vec<String>,
 }
 
 /// The copies in the mirror's input topic.
@@ -100,6 +103,7 @@ impl<'a> Copier<'a> {
             offsets: BTreeMap::new(),
             copies: Vec::new(),
             missing: BTreeMap::new(),
+            warnings: Vec::new(),
         };
         let mut versions = Versions::empty(client);
         let mut unclear = None;
@@ -118,6 +122,7 @@ impl<'a> Copier<'a> {
         copier
             .offsets
             .insert(pipeline.source.clone(), [(LIST_PARTITION, list)].into());
+        report.warnings.append(&mut copier.warnings);
         let moved = input.moved;
         versions.check_decoded()?;
         report.counts.copied_again_at_most = Some(copier.missing.values().map(Vec::len).sum());
@@ -159,6 +164,7 @@ impl<'a> Copier<'a> {
             topic: self.group.topic_id(topic)?,
             ..input.mark(&old_name, logs.len(), &mirrored)
         };
+        let mark = self.after_growth(mirror, (topic, logs), &mirrored, mark)?;
         let logs = unassumed(mirror, logs, &mirrored)?;
         let mut seen = input.match_with(mirror, &logs, &mark)?;
         let may_be_decided = seen.values().any(|seen| {
@@ -230,6 +236,44 @@ impl<'a> Copier<'a> {
         }
         self.mirrored.insert(topic.clone(), (logs.len(), mirrored));
         Ok(unclear)
+    }
+
+    /// Adds the partitioner to the mark of a topic that has grown since its offsets were mirrored. The
+    /// failover gives every partition an offset, so the copier will not see that growth.
+    fn after_growth(
+        &mut self,
+        mirror: &Mirror<'_>,
+        (topic, logs): (&TopicName, &[OffsetRange]),
+        mirrored: &TopicOffsets,
+        mut mark: CopyMark,
+    ) -> Result<CopyMark, OpsError> {
+        let policy = &mirror.client.pipeline.policy;
+        let count = u32::try_from(logs.len()).ok().and_then(NonZeroU32::new);
+        let growth = known_count(mirrored)
+            .zip(count)
+            .and_then(|(known, count)| TopicGrowth::unfollowed(policy, &mark, known, count));
+        let Some(growth) = growth else {
+            return Ok(mark);
+        };
+        if let Some(mut fit) = growth.fit(&mark) {
+            let samples = Vec::from_iter(logs.iter().map(|log| OffsetRange {
+                from: PartitionerFit::sample(&(log.from..log.to)).start,
+                ..log.clone()
+            }));
+            mirror.client.logs.read_all(&samples, |partition, record| {
+                fit.inspect(&policy.order.key, partition, record.key.as_deref());
+            })?;
+            mark.partitioner = fit.partitioner();
+        }
+        if mark.partitioner.is_none() {
+            self.warnings.push(format!(
+                "`{topic}` has grown from {} to {} partitions since its offsets were mirrored, and its records do not \
+                 show the partitioner, so its keys can move to other tasks, away from their retries and versions\n\
+                 hint: after the failover, compare the handler's data for that topic with its last records",
+                growth.from, growth.to
+            ));
+        }
+        Ok(mark)
     }
 
     /// Starts the source topics of this cluster at their beginnings, behind their mirrored records.
@@ -389,10 +433,7 @@ impl Input {
                 first.or(NonZeroU32::new(count)).unwrap_or(NonZeroU32::MIN),
             )
         });
-        let known = mirrored.keys().max().map(|last| last.0.unsigned_abs() + 1);
-        let grown_from = known
-            .filter(|known| *known < count)
-            .and_then(NonZeroU32::new);
+        let grown_from = known_count(mirrored).filter(|known| known.get() < count);
         CopyMark {
             merged_from: mark.merged_from.or(grown_from),
             ..mark
@@ -481,6 +522,11 @@ impl Input {
                 && reached.is_none_or(|reached| record.timestamp < reached.minus(CLOCK_SKEW))
         })
     }
+}
+
+/// The partition count that the mirrored offsets of a topic show.
+fn known_count(mirrored: &TopicOffsets) -> Option<NonZeroU32> {
+    NonZeroU32::new(mirrored.keys().max()?.0.unsigned_abs() + 1)
 }
 
 /// The ranges of a source topic without the records that `--since` states to be finished.

@@ -19,6 +19,23 @@ pub struct TopicGrowth {
 }
 
 impl TopicGrowth {
+    /// The growth of a topic with `count` partitions, of which a mirror has offsets for `known`, if it
+    /// [changes tasks](Self::changes_tasks). A mirror has no offset for an empty partition.
+    pub fn unfollowed(
+        policy: &Policy,
+        mark: &CopyMark,
+        known: NonZeroU32,
+        count: NonZeroU32,
+    ) -> Option<Self> {
+        let growth = Self {
+            from: known.max(mark.first_count),
+            to: count,
+        };
+        let is_multiple = count.get().is_multiple_of(mark.first_count.get());
+        (growth.from < count && !is_multiple && growth.changes_tasks(policy, mark))
+            .then_some(growth)
+    }
+
     /// Whether keys would move to other tasks, away from their retries and their state.
     pub fn changes_tasks(self, policy: &Policy, mark: &CopyMark) -> bool {
         let placement = policy.sources.as_ref().map(|sources| sources.placement);
@@ -92,6 +109,16 @@ mod tests {
         to: THREE,
     }));
 
+    fn policy(placement: Placement) -> Policy {
+        let mut policy = fixture::policy(&[5]);
+        policy.order.mode = OrderMode::Key;
+        policy.sources = Some(Arc::new(Sources {
+            placement,
+            ..Sources::new(TopicList::default(), "sources")
+        }));
+        policy
+    }
+
     /// The stored mark of a topic that has grown from 2 partitions, and whose last records have `keys`.
     fn mark(
         placement: Placement,
@@ -99,12 +126,7 @@ mod tests {
         decision: Option<Partitioner>,
         keys: &[(Partition, String)],
     ) -> Result<CopyMark, Trouble> {
-        let mut policy = fixture::policy(&[5]);
-        policy.order.mode = OrderMode::Key;
-        policy.sources = Some(Arc::new(Sources {
-            placement,
-            ..Sources::new(TopicList::default(), "sources")
-        }));
+        let policy = policy(placement);
         let topic = TopicName::new("orders");
         let facts = (0..partitions).map(|number| PartitionFacts {
             stored: (number < 2).then(|| StoredOffset {
@@ -141,6 +163,21 @@ mod tests {
             let mark = mark(placement, partitions, None, &[]).unwrap();
             assert_eq!((mark.first_count, mark.partitioner), (TWO, None));
         }
+    }
+
+    #[test]
+    fn a_failover_follows_a_growth_that_the_mirrored_mark_does_not_show() {
+        let policy = policy(Placement::SourcePartition);
+        let found = |mark: &str| {
+            TopicGrowth::unfollowed(&policy, &CopyMark::read(mark).unwrap(), TWO, THREE)
+        };
+        let growth = TopicGrowth {
+            from: TWO,
+            to: THREE,
+        };
+        assert_eq!(found("copy1 of=2"), Some(growth));
+        assert_eq!(found("copy1 of=2 by=java"), None);
+        assert_eq!(found("copy1 of=3"), None);
     }
 
     #[test]
