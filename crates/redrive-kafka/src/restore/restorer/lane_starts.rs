@@ -131,7 +131,8 @@ impl<'a> LaneStarts<'a> {
         stored.resume().map_err(|bad| {
             let topic = pipeline.topic_of(stored.lane);
             let group = &pipeline.group;
-            let offset = stored.committed
+            let offset = stored
+                .committed
                 .map(|committed| committed.offset)
                 .or_else(|| stored.checkpoint.map(|noted| noted.offset))
                 .unwrap_or(stored.log.start);
