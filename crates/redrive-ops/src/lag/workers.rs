@@ -364,7 +364,10 @@ impl<'a> LiveWorkers<'a> {
             )),
             (Some(_), Some(log)) if log.committed > Some(log.high) => Some((
                 by?,
-                format!("the group's committed offset is beyond the end of `{topic}`"),
+                format!(
+                    "the group's offset is past the log end of `{topic}`; stop all workers and \
+                     reset it to the offset that the worker logs"
+                ),
             )),
             (Some(_), Some(_)) => None,
         }

@@ -8,7 +8,7 @@ use super::{Problem, ProblemKind};
 use crate::lag::calls::sum;
 use crate::lag::latency;
 use crate::lag::report::PipelineLag;
-use redrive_core::worker::waiting::WaitReason;
+use redrive_core::worker::waiting::{WaitPlace, WaitReason};
 
 /// `all` is in the order of rank, so a cause comes before its effects.
 pub(super) fn link(lag: &PipelineLag, all: &mut [Problem]) {
@@ -78,14 +78,20 @@ fn parties_have_most_of_backlog(lag: &PipelineLag, own: &[Problem]) -> bool {
     lag.total.is_some_and(|total| records > total.due / 2)
 }
 
-/// The reason for which the most due records wait, and their number. Held records are not due.
+/// The reason for which the most due records wait, and their number. Held records are not due, but
+/// those that are deferred behind a predecessor are.
 fn commonest_wait(lag: &PipelineLag) -> Option<(&str, u64)> {
     let mut records: BTreeMap<&str, u64> = BTreeMap::new();
     for (reason, count) in lag.wait_reasons.values().flatten() {
         let total = records.entry(reason).or_default();
         *total = total.saturating_add(*count);
     }
-    records.remove(WaitReason::Predecessor.as_str());
+    let predecessor = WaitReason::Predecessor.as_str();
+    records.remove(predecessor);
+    let deferred = lag.wait_reasons.get(WaitPlace::Deferred.as_str());
+    if let Some(count) = deferred.and_then(|reasons| reasons.get(predecessor)) {
+        records.insert(predecessor, *count);
+    }
     records.into_iter().max_by_key(|(_, count)| *count)
 }
 
@@ -98,6 +104,10 @@ fn why_late(lag: &PipelineLag) -> String {
         (
             WaitReason::Key,
             "records wait for earlier ones of their key; only faster calls reduce this wait",
+        ),
+        (
+            WaitReason::Predecessor,
+            "records are deferred behind an earlier one of their key, such as a retry",
         ),
         (WaitReason::JobSlot, "records wait for a job slot"),
         (WaitReason::Schema, "records wait for the schema registry"),

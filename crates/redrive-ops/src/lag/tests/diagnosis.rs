@@ -156,6 +156,21 @@ fn a_backlog_without_a_cause_says_so_with_the_numbers() {
 }
 
 #[test]
+fn deferred_records_behind_a_predecessor_explain_a_backlog_and_held_ones_do_not() {
+    let mut world = busy(1);
+    world.play("handle 2, wait 90");
+    for (place, cause) in [
+        ("held", "no known cause"),
+        ("deferred", "behind an earlier"),
+    ] {
+        let reasons = json!({ place: { "predecessor": 4 } });
+        world.lag.wait_reasons = serde_json::from_value(reasons).unwrap();
+        let explanation = problems(&world).remove(0).explanation.unwrap();
+        assert!(explanation.contains(cause), "{explanation}");
+    }
+}
+
+#[test]
 fn an_open_circuit_breaker_is_an_effect_of_the_failures_which_keep_their_advice() {
     let mut world = busy(1);
     world.play("fail all 100 401, wait 4, trip failing, wait 60");
