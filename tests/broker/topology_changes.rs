@@ -28,6 +28,13 @@ struct Worker {
 
 /// A pipeline with one partition. A value that contains `fails` fails once.
 fn deployment(change: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> TestPipeline {
+    deployment_with(1, change)
+}
+
+fn deployment_with(
+    partitions: i32,
+    change: impl FnOnce(TopologyBuilder) -> TopologyBuilder,
+) -> TestPipeline {
     let respond = |attempt, value: Bytes| {
         if attempt == 1 && String::from_utf8_lossy(&value).contains("fails") {
             text_response(StatusCode::INTERNAL_SERVER_ERROR, "try later")
@@ -37,7 +44,7 @@ fn deployment(change: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> TestPi
     };
     let handler = serve(respond);
     // The tests hold all retries in flight at once.
-    let draft = TopologyBuilder::new(Kafka::shared(), 1)
+    let draft = TopologyBuilder::new(Kafka::shared(), partitions)
         .http(&handler.url)
         .without_adaptive_concurrency();
     TestPipeline::of(&change(draft.tiers(&["20m"]))).served_by(handler)
@@ -263,6 +270,25 @@ mod full {
         assert_not_applied(&latest, "write `start = \"earliest\"`");
         assert_refused(&test, &latest, "would skip the records");
         run_until(&test, &applied(changed), 3);
+    }
+
+    #[test]
+    fn no_task_reads_another_source_while_a_key_waits_in_one() {
+        let test = deployment_with(2, |draft| draft);
+        let record = |value: &'static str| [(Some(&b"k"[..]), Some(value.as_bytes()))];
+        test.kafka.produce(test.source(), Some(0), &record("fails"));
+        let process = Binary::run(&test.text, 0);
+        eventually("the retry waits", || test.kafka.count(test.tier(0)) == 1);
+        assert!(process.end().success());
+        let source = test.kafka.topic("source", 2);
+        test.kafka.produce(&source, Some(1), &record("later"));
+        let changed = test.changed(|draft| draft.source(&source));
+
+        assert_not_applied(&changed, "keys still wait");
+        assert_refused(&test, &changed, "keys still wait");
+
+        run_until(&test, &test.text, 1);
+        run_until(&test, &applied(changed), 2);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Refuses another `source`, or another input topic, while that would leave records behind.
+//! Refuses another `source`, or another input topic, while that would leave records behind or let new
+//! records overtake waiting ones.
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
@@ -6,10 +7,12 @@ use super::{Comparison, refuse};
 use crate::client::offsets;
 use crate::client::raw::{self, DescribedTopic};
 use crate::restore::backlog::Backlog;
-use crate::restore::committed::Committed;
+use crate::restore::committed::{self, Committed};
 use crate::restore::entries::{NotRead, RestoredState};
-use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::config::policy::OrderKey;
+use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
 use redrive_core::state::LanePosition;
+use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_topology::model::Start;
 
 pub(in crate::restore) const LATEST_REFUSAL: &str = "`start = \"latest\"` would skip the records that reach \
@@ -52,7 +55,62 @@ pub(super) fn check(
     if !has_input && pipeline.start == Start::Latest && !committed.has_offset(Lane::Source) {
         return refuse(&format!("`source` has changed, and {LATEST_REFUSAL}"));
     }
+    let order = &pipeline.policy.order;
+    let follows_producers = !has_input && order.keeps_state() && order.key != OrderKey::Partition;
+    if follows_producers && has_waiting_keys(comparison, partition, state, topic)? {
+        return refuse(&format!(
+            "`source` has changed, but keys still wait, and the new topic may have their later records in \
+             other partitions; keep `source = \"{topic}\"` until `redrive lag` shows nothing waiting and \
+             `redrive versions ls --held` lists nothing"
+        ));
+    }
     Ok(())
+}
+
+/// Whether a task that has not changed its source yet has keys that another task could overtake.
+fn has_waiting_keys(
+    comparison: &Comparison<'_>,
+    task: Partition,
+    state: &RestoredState,
+    old: &TopicName,
+) -> Result<bool, KafkaError> {
+    let Comparison {
+        kafka,
+        pipeline,
+        client,
+        timeout,
+        ..
+    } = *comparison;
+    let described = raw::topics(client, &[&pipeline.source], timeout)?;
+    let Some(&DescribedTopic::There {
+        partitions: partitions @ 2..,
+        ..
+    }) = described.first()
+    else {
+        return Ok(false);
+    };
+    let mut keys = state.keys.iter();
+    if keys.any(|keys| !keys.stops.is_empty() || !keys.held.is_empty()) {
+        return Ok(true);
+    }
+    let changed = committed::marks(client, &pipeline.source, partitions, timeout)?;
+    let is_unchanged = |other: &Partition| *other == task || !changed.contains_key(other);
+    let mut places = offsets::all_places(client, timeout)?;
+    places.retain(|(topic, at)| {
+        let mut tiers = pipeline.tiers.iter().chain(&pipeline.retired);
+        let is_tier = tiers.any(|tier| tier.topic.name == *topic)
+            || pipeline.delay_of_tier_topic(topic.as_str()).is_some();
+        is_unchanged(at) && (is_tier || topic == old)
+    });
+    let (sources, tiers): (Vec<_>, Vec<_>) =
+        places.into_iter().partition(|(topic, _)| topic == old);
+    let marks = offsets::committed(client, &sources, timeout)?;
+    let holds = marks.values().any(|stored| {
+        let mark = stored.metadata.parse::<CommitMark>();
+        mark.is_ok_and(|mark| matches!(mark.resume, ResumeState::Holding(1..)))
+    });
+    let retries = Backlog::of(client, &tiers, timeout)?;
+    Ok(holds || retries.unread_topic(kafka, pipeline).is_some())
 }
 
 /// Why the old topic may still have work. Every task looks at all partitions, so that none changes
