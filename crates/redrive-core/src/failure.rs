@@ -4,3 +4,4 @@ pub mod classify;
 pub mod foreign;
 pub mod outcome;
 pub mod rule;
+pub mod unsettled;

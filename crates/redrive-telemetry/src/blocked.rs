@@ -43,11 +43,13 @@ pub enum BlockedBy {
     StateUnusable,
     /// The schema registry is unreachable or does not have a required schema yet.
     Registry,
+    /// Records wait until the topology says what they mean.
+    Topology,
 }
 
 impl BlockedBy {
     /// All variants.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Output,
         Self::Tier,
         Self::DeadLetter,
@@ -63,6 +65,7 @@ impl BlockedBy {
         Self::Held,
         Self::StateUnusable,
         Self::Registry,
+        Self::Topology,
     ];
 
     /// Returns the label used in metrics and logs.
@@ -83,6 +86,7 @@ impl BlockedBy {
             Self::Held => "held",
             Self::StateUnusable => "state-unusable",
             Self::Registry => "registry",
+            Self::Topology => "topology",
         }
     }
 }
@@ -151,9 +155,13 @@ impl BlockedClock {
     /// Marks `part` of `tasks` as blocked by `by`, replacing the previous cause.
     pub(super) fn block(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
         for ((stopped, before), others) in &mut self.tasks {
-            // The held-record limit and the registry block independently of other causes.
-            let is_independent =
-                |by: &BlockedBy| matches!(by, BlockedBy::Held | BlockedBy::Registry);
+            // The held-record limit, the registry and the topology block independently of other causes.
+            let is_independent = |by: &BlockedBy| {
+                matches!(
+                    by,
+                    BlockedBy::Held | BlockedBy::Registry | BlockedBy::Topology
+                )
+            };
             if *stopped == part && ![by, *before].iter().any(is_independent) {
                 others.retain(|task| !tasks.contains(task));
             }

@@ -30,6 +30,7 @@ pub mod stale;
 pub mod state;
 pub mod task;
 pub mod transaction;
+pub mod unsettled;
 pub mod worker;
 
 pub use super::client::{ClientSampled, RoundTrips, client_sampled};

@@ -216,9 +216,11 @@ impl Executions {
             Outcome::Done(_) => &self.done,
             Outcome::Failed(failure) => match failure.cause {
                 Cause::Named { .. } => &self.failed,
-                Cause::NotSent | Cause::NoToken | Cause::NoSchema | Cause::Undecodable(_) => {
-                    &self.not_sent
-                }
+                Cause::NotSent
+                | Cause::NoToken
+                | Cause::NoSchema
+                | Cause::Unsettled
+                | Cause::Undecodable(_) => &self.not_sent,
                 Cause::TimedOut => &self.timed_out,
                 Cause::Cut => &self.cut,
                 Cause::Status { .. } => &self.status,

@@ -167,6 +167,31 @@ impl Fate {
     }
 }
 
+/// Why the record waits for another topology, if it does.
+fn unsettled(input: &Input) -> Option<&str> {
+    let failure = if let Input::Handled(outcomes) = input
+        && let [(_, Outcome::Failed(failure))] = outcomes.as_slice()
+    {
+        failure
+    } else if let Input::Verified {
+        finding: VerifyResult::NoAnswer(failure),
+        ..
+    }
+    | Input::JobAnswered {
+        status: JobStatus::NoAnswer(failure) | JobStatus::Ended(Outcome::Failed(failure)),
+        ..
+    } = input
+    {
+        failure
+    } else {
+        return None;
+    };
+    failure
+        .cause
+        .is_unsettled()
+        .then_some(failure.detail.as_str())
+}
+
 /// A worker with one task that has one record.
 pub(in crate::cli) struct Worker {
     engine: Engine,
@@ -217,6 +242,9 @@ impl Worker {
                     bail!("the engine violated an invariant: {breach:?}")
                 }
                 if let Some(input) = self.execute(output, responder) {
+                    if let Some(why) = unsettled(&input) {
+                        bail!("a worker would keep this record waiting: {why}");
+                    }
                     self.engine.handle(input, self.now());
                 }
             } else if self.fate.kind.is_none()

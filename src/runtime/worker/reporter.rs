@@ -35,9 +35,11 @@ use redrive_topology::model::Pipeline;
 
 mod blocked;
 mod client_errors;
+mod unsettled;
 
 use blocked::{BlockedScope, BlockedTasks};
 use client_errors::LoggedErrors;
+use unsettled::UnsettledTasks;
 
 /// How often blocked time is counted and the worker's status is sampled.
 const SAMPLE_INTERVAL: Duration = heartbeat::EVERY;
@@ -56,6 +58,7 @@ pub(crate) struct Reporter {
     corrupt: BTreeSet<LaneId>,
     /// The keys of the [`SchemaErrors`] of all tasks, as last reported.
     topics_awaiting_schemas: BTreeSet<Option<String>>,
+    unsettled: UnsettledTasks,
     sampled_at: Monotonic,
     /// Whether another group member uses this worker's member name.
     is_name_taken: bool,
@@ -91,6 +94,7 @@ impl Reporter {
             tasks: BTreeMap::new(),
             corrupt: BTreeSet::new(),
             topics_awaiting_schemas: BTreeSet::new(),
+            unsettled: UnsettledTasks::default(),
             sampled_at: clock.mono(),
             is_name_taken: false,
             calls: CallHistory::default(),
@@ -155,7 +159,8 @@ impl Reporter {
     }
 
     /// Records the calls since the previous sample, and logs their failures and data warnings.
-    pub(crate) fn record_calls(&mut self, counts: CallCounts) {
+    pub(crate) fn record_calls(&mut self, mut counts: CallCounts) {
+        self.awaits_topology(std::mem::take(&mut counts.unsettled));
         let now = self.clock.mono();
         event::calls::sampled(&self.telemetry, &counts);
         for entry in self.failure_log.record(&counts, now) {
@@ -492,6 +497,27 @@ impl Reporter {
             event::registry::schemas_awaited(&self.telemetry, &partitions, detail, now);
             self.blocked
                 .block(BlockedScope::Schemas, BlockedBy::Registry, &partitions);
+        }
+    }
+
+    /// Adds to the tasks whose records wait for another topology, and drops those that no longer have any.
+    pub(crate) fn awaits_topology(&mut self, seen: BTreeMap<Partition, BTreeSet<String>>) {
+        let now = self.clock.mono();
+        let is_owned = |task| self.tasks.contains_key(&task);
+        for (detail, partitions) in self.unsettled.update(seen, is_owned, now) {
+            event::unsettled::records_wait(&self.telemetry, &partitions, &detail, now);
+        }
+        let waiting = self.unsettled.summaries();
+        let (scope, by) = (BlockedScope::Unsettled, BlockedBy::Topology);
+        let before = self.blocked.tasks(by, scope).into_iter();
+        let resolved: Vec<_> = before.filter(|task| !waiting.contains_key(task)).collect();
+        if !resolved.is_empty() {
+            event::unsettled::resolved(&self.telemetry, &resolved, now);
+            self.blocked.unblock(scope, &resolved);
+        }
+        for (task, summary) in waiting {
+            self.blocked.block(scope, by, &[task]);
+            self.health.set_required_action(task, summary);
         }
     }
 

@@ -91,7 +91,7 @@ fn built_in(failure: &Failure) -> Verdict {
             class: *class,
             reason: Reason::Named(reason.clone()),
         },
-        Cause::NotSent | Cause::NoToken | Cause::NoSchema => Verdict {
+        Cause::NotSent | Cause::NoToken | Cause::NoSchema | Cause::Unsettled => Verdict {
             class: Class::Transient,
             reason: Reason::Connect,
         },
@@ -102,6 +102,10 @@ fn built_in(failure: &Failure) -> Verdict {
         Cause::TimedOut => Verdict {
             class: Class::Unknown,
             reason: Reason::Timeout,
+        },
+        Cause::UnsettledResponse => Verdict {
+            class: Class::Unknown,
+            reason: Reason::Pending,
         },
         Cause::Cut => Verdict {
             class: Class::Unknown,

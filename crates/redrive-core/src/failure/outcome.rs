@@ -206,6 +206,12 @@ pub enum Cause {
     /// The call was not made because a schema is not available yet. The record waits. This does
     /// not count as its failure.
     NoSchema,
+    /// The call was not made because the topology does not say what the record means. The record
+    /// waits for another topology. This does not count as its failure.
+    Unsettled,
+    /// The call was made, but the topology does not say what its response means. The record waits
+    /// as with [`Self::Unsettled`], and may have had its effect.
+    UnsettledResponse,
     /// The call was not made because the record cannot be converted to the configured body format,
     /// or cannot fill the URL of its route. Poison by default.
     Undecodable(Reason),
@@ -244,7 +250,15 @@ impl Cause {
 
     /// Returns whether the failure happened before the handler was called.
     pub const fn precedes_call(&self) -> bool {
-        matches!(self, Self::NoSchema | Self::Undecodable(_))
+        matches!(
+            self,
+            Self::NoSchema | Self::Unsettled | Self::Undecodable(_)
+        )
+    }
+
+    /// Returns whether the record waits for another topology.
+    pub const fn is_unsettled(&self) -> bool {
+        matches!(self, Self::Unsettled | Self::UnsettledResponse)
     }
 
     /// Returns whether the handler succeeded and only its output cannot be written.

@@ -92,10 +92,10 @@ impl Stage {
     /// Where an execution failed.
     pub const fn of(cause: &Cause) -> Self {
         match cause {
-            Cause::NotSent | Cause::NoToken | Cause::NoSchema => Self::Connect,
+            Cause::NotSent | Cause::NoToken | Cause::NoSchema | Cause::Unsettled => Self::Connect,
             Cause::Undecodable(_) => Self::Decode,
             Cause::TimedOut | Cause::Cut => Self::Send,
-            Cause::Status { .. } | Cause::Named { .. } => Self::Response,
+            Cause::Status { .. } | Cause::Named { .. } | Cause::UnsettledResponse => Self::Response,
         }
     }
 
@@ -138,6 +138,8 @@ impl Condition {
                 Cause::NotSent
                 | Cause::NoToken
                 | Cause::NoSchema
+                | Cause::Unsettled
+                | Cause::UnsettledResponse
                 | Cause::Undecodable(_)
                 | Cause::TimedOut
                 | Cause::Cut,

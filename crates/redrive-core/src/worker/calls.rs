@@ -1,12 +1,12 @@
 //! Counts of successful and failed handler calls, for logs and status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::failure::outcome::Failure;
 use crate::record::class::{Class, Reason, ReasonName};
 use crate::record::envelope::LastFailure;
-use crate::record::position::Origin;
+use crate::record::position::{Origin, Partition};
 use crate::worker::data_warning::{DataWarningKind, DataWarnings};
 use crate::worker::party::PartyCounts;
 
@@ -68,6 +68,8 @@ pub struct CallCounts {
     pub parties: PartyCounts,
     /// Of the calls that succeeded at their first execution.
     pub times: CallTimes,
+    /// Why records of these tasks [wait for another topology](crate::failure::unsettled).
+    pub unsettled: BTreeMap<Partition, BTreeSet<String>>,
 }
 
 /// The time that some calls took.
@@ -117,6 +119,14 @@ impl EqualIds {
 }
 
 impl CallCounts {
+    /// Notes why a record waits for another topology.
+    pub fn add_unsettled(&mut self, task: Partition, why: String) {
+        let reasons = self.unsettled.entry(task).or_default();
+        if reasons.len() < MAX_KINDS {
+            reasons.insert(why);
+        }
+    }
+
     /// Counts a failure. `origin` is that of its record, if it is a failure of one.
     pub fn add_failure(
         &mut self,

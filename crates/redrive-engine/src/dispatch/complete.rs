@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::failure::unsettled;
 use redrive_core::record::class::Class;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::{input, job};
@@ -233,6 +234,11 @@ impl Dispatcher {
                 cx.outbox
                     .set_timer(cx.now.mono.plus(wait), Timer::Execution(id));
             }
+            AfterCall::AwaitTopology(why) => {
+                self.counts.add_unsettled(id.partition, why);
+                let next = AfterCall::CallAgain(unsettled::CHECK_INTERVAL);
+                return self.proceed(task, id, pending, next, cx);
+            }
             AfterCall::Execute => {
                 self.turns.keep_schedule(&pending.tenant, cx.now.mono);
                 // If the verification was a probe, the execution is part of that probe. The next
@@ -323,6 +329,7 @@ impl Dispatcher {
         }
         let repeated = outcomes.extract_if(.., |(id, outcome)| match outcome {
             Outcome::Done(_) => false,
+            Outcome::Failed(failure) if failure.cause.is_unsettled() => false,
             Outcome::Failed(failure) if scope == OutcomeScope::Cancelled => failure.cause == Cause::Cut,
             Outcome::Failed(failure) => {
                 let pending = tasks.current(id.partition, id.epoch).and_then(|task| task.stage_mut(*id));

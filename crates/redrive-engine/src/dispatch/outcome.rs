@@ -48,6 +48,8 @@ pub(super) enum AfterCall {
     Settle(Disposition),
     /// It keeps its key, and is called again after this backoff.
     CallAgain(Duration),
+    /// It keeps its key, and waits for another topology, for this reason.
+    AwaitTopology(String),
     /// `verify` has reported that the record was not applied, so it is executed.
     Execute,
 }
@@ -81,6 +83,12 @@ impl OutcomeHandler<'_> {
         match outcome {
             Outcome::Failed(failure) if failure.cause.precedes_call() => {
                 undo_execution(pending);
+                self.not_called(lane, pending, failure, cx)
+            }
+            // It stays in doubt, so that `verify` precedes its next execution.
+            Outcome::Failed(failure) if failure.cause == Cause::UnsettledResponse => {
+                pending.executions = pending.executions.saturating_sub(1);
+                pending.effect_status = EffectStatus::MayBeApplied;
                 self.not_called(lane, pending, failure, cx)
             }
             Outcome::Done(_) | Outcome::Failed(_) => match check_outputs(outcome, cx.policy) {
@@ -277,6 +285,12 @@ impl OutcomeHandler<'_> {
             self.destinations.probe_again(pending.call, cx.now.mono);
         }
         undo_start(pending);
+        if failure.cause.is_unsettled() {
+            if failure.cause.precedes_call() {
+                self.limits.refund();
+            }
+            return AfterCall::AwaitTopology(failure.detail);
+        }
         let Cause::Undecodable(reason) = failure.cause else {
             return AfterCall::CallAgain(SCHEMA_WAIT);
         };
@@ -383,7 +397,7 @@ impl OutcomeHandler<'_> {
             self.await_token(&failure, cx);
             return AfterCall::CallAgain(Duration::ZERO);
         }
-        if failure.cause.precedes_call() {
+        if failure.cause.precedes_call() || failure.cause.is_unsettled() {
             return self.not_called(lane, pending, failure, cx);
         }
         let classified = classify_unverified(&cx.policy.failure.rules, &failure);

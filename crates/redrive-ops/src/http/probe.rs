@@ -180,6 +180,7 @@ fn describe(by: BlockedBy, worker: &Worker, now: Monotonic) -> String {
             "has tasks that paused their source: too many blocked keys or held records".to_owned()
         }
         BlockedBy::Registry => "has tasks that wait for the schema registry".to_owned(),
+        BlockedBy::Topology => "has records that wait for a change of the topology".to_owned(),
         BlockedBy::Partitions => "cannot follow the growth of its source".to_owned(),
         BlockedBy::Output
         | BlockedBy::StaleOutput

@@ -257,7 +257,13 @@ fn blocked(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
         None if first.by == BlockedBy::Held.as_str() => {
             format!("versions ls --held --pipeline {name}")
         }
-        None if [NO_WORKER, BlockedBy::Registry.as_str()].contains(&first.by.as_str()) => {
+        None if [
+            NO_WORKER,
+            BlockedBy::Registry.as_str(),
+            BlockedBy::Topology.as_str(),
+        ]
+        .contains(&first.by.as_str()) =>
+        {
             format!("status {name}")
         }
         None => "topics plan".to_owned(),

@@ -408,6 +408,7 @@ fn describe(by: BlockedBy) -> String {
         BlockedBy::Held => "too many blocked keys or held records, so the source is paused",
         BlockedBy::StateUnusable => "their state is unusable",
         BlockedBy::Registry => "they wait for schemas",
+        BlockedBy::Topology => "records wait for a change of the topology",
     };
     words.to_owned()
 }

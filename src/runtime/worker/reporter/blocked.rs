@@ -31,6 +31,8 @@ pub(super) enum BlockedScope {
     Range,
     /// Some lanes, until their schemas are available.
     Schemas,
+    /// Some records, until the topology says what they mean.
+    Unsettled,
     /// A source topic of the task's copier, until an operator acts.
     Copier,
     /// One lane, until a corrupt batch can be read or is deleted.
@@ -61,6 +63,7 @@ impl BlockedTasks {
                 | BlockedScope::State
                 | BlockedScope::Range
                 | BlockedScope::Schemas
+                | BlockedScope::Unsettled
                 | BlockedScope::Copier
                 | BlockedScope::Corrupt(_)
         ) {

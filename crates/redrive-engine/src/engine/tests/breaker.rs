@@ -366,6 +366,21 @@ fn a_missing_schema_is_not_a_record_failure_and_does_not_open_the_breaker() {
 }
 
 #[test]
+fn a_record_that_waits_for_the_topology_uses_no_attempt_and_opens_no_breaker() {
+    for cause in [Cause::Unsettled, Cause::UnsettledResponse] {
+        let mut deployment = Deployment::new(once(policy(&[])), 1);
+        deployment.answers(Outcome::Failed(failure(cause)));
+        deployment.send(50);
+        assert!(deployment.run(600_000).len() <= 50 * 121, "every 5 s");
+        assert!(!deployment.breaker().is_open());
+        deployment.answers(done());
+        deployment.run(10_000);
+        assert_eq!(deployment.to(Target::Output).len(), 50);
+        assert!(deployment.to(Target::DeadLetter).is_empty());
+    }
+}
+
+#[test]
 fn an_undecodable_record_is_dead_lettered_at_once() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.answers(Outcome::Failed(failure(Cause::Undecodable(

@@ -1,0 +1,28 @@
+//! Events for tasks whose records wait until the topology says what they mean.
+
+use tracing::{error, info};
+
+use crate::Telemetry;
+use crate::blocked::BlockedBy;
+use redrive_core::record::position::Partition;
+use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Part;
+
+/// `detail` names the line that settles it.
+pub fn records_wait(t: &Telemetry, partitions: &[Partition], detail: &str, now: Monotonic) {
+    t.blocked_at(now)
+        .block(Part::Records, BlockedBy::Topology, partitions);
+    let pipeline = &t.pipeline;
+    let worker = t.worker;
+    let partitions = super::Partitions(partitions);
+    error!(pipeline, worker, %partitions, detail, "records wait for a change of the topology");
+}
+
+pub fn resolved(t: &Telemetry, partitions: &[Partition], now: Monotonic) {
+    t.blocked_at(now)
+        .unblock(Part::Records, BlockedBy::Topology, partitions);
+    let pipeline = &t.pipeline;
+    let worker = t.worker;
+    let partitions = super::Partitions(partitions);
+    info!(pipeline, worker, %partitions, "records no longer wait for a change of the topology");
+}
