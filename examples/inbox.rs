@@ -10,7 +10,7 @@
 //! ```toml
 //! [pipeline.payments.handler.http]
 //! url    = "http://127.0.0.1:8080/payments"
-//! verify = { url = "http://127.0.0.1:8080/payments/{operation-id}" }
+//! verify = { url = "http://127.0.0.1:8080/payments/{operation-id}", not-applied = 410 }
 //!
 //! [pipeline.payments.order]
 //! version     = { header = "rev" }
@@ -84,7 +84,8 @@ async fn verify(State(database): State<Database>, uri: Uri) -> Answer {
     let database = database.lock().await;
     match block_in_place(|| receipt(&database, &operation)) {
         Ok(Some(receipt)) => (StatusCode::OK, receipt),
-        Ok(None) => (StatusCode::NOT_FOUND, "not applied".to_owned()),
+        // Not 404, which a wrong URL returns too.
+        Ok(None) => (StatusCode::GONE, "not applied".to_owned()),
         Err(error) => unavailable(error),
     }
 }

@@ -34,7 +34,10 @@ fn verify_finds_the_effect_after_a_kill_between_commit_and_response() {
     let Some(inbox) = Inbox::or_serve() else {
         return;
     };
-    let verify = format!("verify = {{ url = \"{}/{{operation-id}}\" }}", inbox.url());
+    let verify = format!(
+        "verify = {{ url = \"{}/{{operation-id}}\", not-applied = 410 }}",
+        inbox.url()
+    );
     // The restarted service does not respond to payments either, so the receipt must come from
     // `verify`.
     inbox.kill_before_response(
@@ -60,7 +63,7 @@ fn an_older_version_is_fenced_and_a_repeated_call_gets_the_first_response() {
     eventually("the service responds", || {
         inbox
             .client
-            .responds_with("/payments/a", 404, "not applied")
+            .responds_with("/payments/a", 410, "not applied")
     });
     let first = inbox.pay("a", 10, 1);
     assert_eq!(
@@ -81,7 +84,7 @@ fn an_older_version_is_fenced_and_a_repeated_call_gets_the_first_response() {
     assert!(
         inbox
             .client
-            .responds_with("/payments/b", 404, "not applied")
+            .responds_with("/payments/b", 410, "not applied")
     );
     assert_eq!(inbox.pay("a", 10, 1), first);
     assert_eq!(inbox.balance(), Some(21));

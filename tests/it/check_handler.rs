@@ -31,7 +31,7 @@ retry.tiers = ["5s"]
 filter.prefix.key = "eu-"
 [pipeline.users.handler.http]
 url = "http://localhost:8080"
-accepted = { poll = "/jobs?id={operation-id}&token=hunter2", max-open = 8 }
+accepted = { poll = "/jobs?id={operation-id}&token=hunter2", max-open = 8, succeeded.status = 200 }
 [[pipeline.users.handler.http.routes]]
 when.tombstone = true
 method = "DELETE"

@@ -191,7 +191,7 @@ fn a_failure_is_routed_by_class_rule_and_attempt_after_one_call() {
 
 #[test]
 fn an_unknown_outcome_is_verified() {
-    let keys = "retry.tiers = ['5s']\noutput = 'confirmed'\nhandler.http.verify.url = 'URL/done/{operation-id}'";
+    let keys = "retry.tiers = ['5s']\noutput = 'confirmed'\nhandler.http.verify.url = 'URL/done/{operation-id}'\nhandler.http.verify.not-applied = 410";
     let fixture = Fixture::new(keys, |request| {
         match request.line.starts_with("GET /done/try~") {
             true => accepts(request),
@@ -428,7 +428,7 @@ fn the_detail_of_a_dead_letter_is_printed_once_even_if_the_call_succeeded() {
 
 #[test]
 fn a_short_job_is_polled_to_its_end_and_a_long_one_stays_open() {
-    let keys = format!("{TIERS}output = 'out'\nhandler.http.accepted = {{}}");
+    let keys = format!("{TIERS}output = 'out'\nhandler.http.accepted.succeeded.status = 200");
     let fixture = Fixture::new(&keys, |request| match request.body.as_slice() {
         b"short" => answer(202, &["location: /jobs/1?key=hunter2"], b""),
         b"long" => answer(202, &["location: /jobs/2", "retry-after: 60"], b""),

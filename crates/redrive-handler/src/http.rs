@@ -34,9 +34,8 @@ use crate::passthrough::OutputMode;
 use crate::{BuildHandlerError, Delivery, Handler};
 use redrive_auth::{CallId, Rejection};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
-use redrive_core::record::envelope::Envelope;
 use redrive_core::record::pointer::Pointer;
-use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_topology::model::{HttpHandler, Pipeline, VerifyMethod};
 
 mod batch_response;
@@ -252,29 +251,6 @@ impl EndpointHandler {
         Err(Outcome::Failed(failure))
     }
 
-    /// The outcome of a response whose status means that the work is done.
-    fn result(&self, response: FullResponse, envelope: &Envelope) -> Outcome {
-        let status = response.status.as_u16();
-        let has_no_body = response.bytes().is_empty();
-        let outcome = self.reader.result(response, envelope);
-        // An empty value cannot be encoded, and that failure needs no warning.
-        if has_no_body
-            && !self.reader.output_format.encodes
-            && matches!(&outcome, Outcome::Done(outputs) if outputs.iter().any(|output| output.value.is_some()))
-        {
-            self.warnings.raise(DataWarningKind::EmptyOutput, (), || {
-                (
-                    format!(
-                        "the handler returned {status} without a body, so the output record has a \
-                         value of length zero, which a JSON consumer rejects"
-                    ),
-                    "return 204 to write no output record".to_owned(),
-                )
-            });
-        }
-        outcome
-    }
-
     async fn send_batch(&self, deliveries: &[Delivery]) -> Result<Vec<Outcome>, Failure> {
         let body = self.template.batch_body(deliveries);
         let body = body.map_err(|error| not_sent(error.to_string()))?;
@@ -341,7 +317,7 @@ impl EndpointHandler {
 impl Handler for EndpointHandler {
     async fn handle(&self, mut delivery: Delivery) -> Outcome {
         match self.execute(&mut delivery).await {
-            Ok((response, _)) => self.result(response, &delivery.envelope),
+            Ok((response, _)) => self.reader.result(response, &delivery.envelope),
             Err(outcome) => outcome,
         }
     }

@@ -20,6 +20,7 @@ mod brokers;
 pub mod failover;
 mod fallback;
 pub mod footprint;
+mod near_match;
 pub mod offline;
 pub mod offsets;
 mod own_topic;
@@ -513,12 +514,10 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
     }
     let mut plan = TopicPlan::of(topology, &drained, &found);
     for (pipeline, sources) in all_sources() {
-        for topic in listed.iter().filter(|topic| sources.skips(topic)) {
-            let text = format!(
-                "is named like an internal topic of redrive, so pipeline `{}` skips it; add its name to `sources` or `exclude-sources`",
-                pipeline.name
-            );
-            plan.add_warning(topic, text);
+        for topic in &listed {
+            if let Some(text) = near_match::warning(&pipeline.name, sources, topic) {
+                plan.add_warning(topic, text);
+            }
         }
     }
     Ok(ClusterInspection {

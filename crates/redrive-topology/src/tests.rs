@@ -4,6 +4,7 @@
 mod compiled;
 mod consumer;
 mod editions;
+mod evidence;
 mod failure;
 mod forms;
 mod keys;

@@ -25,7 +25,7 @@ use redrive_core::record::position::Lane;
 use redrive_core::retry::Step;
 use redrive_core::time::format_duration;
 use redrive_core::worker::batch;
-use redrive_topology::model::{Accepted, BodyField, Pipeline, PollMeaning, VerifyStatus};
+use redrive_topology::model::{BodyField, Pipeline, PollMeaning, VerifyStatus};
 use schedule::{FailurePath, TimedStep};
 
 mod question;
@@ -204,7 +204,11 @@ impl Explanation {
         mut response: Failure,
     ) -> Result<Self> {
         let plain = |outcome, meaning| Ok(Self::Plain(outcome, meaning));
-        let Some(meaning) = job_meaning(pipeline, &response) else {
+        let accepted = pipeline
+            .handler
+            .http()
+            .and_then(|http| http.accepted.as_ref());
+        let Some((accepted, meaning)) = accepted.zip(job_meaning(pipeline, &response)) else {
             return plain("impossible", "this pipeline has no `accepted`");
         };
         let rules = &pipeline.policy.failure.rules;
@@ -243,7 +247,7 @@ impl Explanation {
                 );
             }
             PollMeaning::Succeeded => {}
-            PollMeaning::Failed => Accepted::name_failure(&mut response),
+            PollMeaning::Failed => accepted.name_failure(&mut response),
         }
         // The failure of a job ends its attempt, without in-place retries.
         let mut pipeline = pipeline.clone();

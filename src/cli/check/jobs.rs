@@ -39,12 +39,7 @@ pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
     lines.add("polls", polls);
     lines.add("running", with("202", &accepted.running));
     lines.add("failed", with("400, 422", &accepted.failed));
-    if !accepted.succeeded.is_empty() {
-        lines.add("succeeded", describe_rules(&accepted.succeeded).join("; "));
-    } else if accepted.rules().next().is_some() {
-        let warning = "`accepted` has no `succeeded` rule, so any 2xx that no rule lists is a success, also for a job that is cancelled or still runs; list the states of a success in `succeeded`";
-        lines.add("warning", warning);
-    }
+    lines.add("succeeded", describe_rules(&accepted.succeeded).join("; "));
     if !accepted.origins.is_empty() {
         let origins = accepted.origins.join(", ");
         lines.add("origins", format!("{origins}, without credentials"));

@@ -296,7 +296,7 @@ start = "latest"
 decode = "json"
 due.header = "deliver-at"
 expires-after = "3d"
-handler.http = { url = "http://a/", timeout = "5s", code = "/code", verify.url = "http://a/{operation-id}?key=hunter3" }
+handler.http = { url = "http://a/", timeout = "5s", code = "/code", verify.url = "http://a/{operation-id}?key=hunter3", verify.not-applied = 404 }
 order = { guard = "contiguous", version.header = "rev", gap-timeout = "1m" }
 retry = { tiers = ["5s", "1m", "10m"], deadline = "2h", in-place.executions = 3, crash-limit = "off" }
 limits = { rate = "900/s", group = "bank", site-share = 0.07, breaker.counts = "failures", flood = "100/m" }

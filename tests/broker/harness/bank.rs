@@ -98,7 +98,10 @@ impl PaymentService {
 
     /// The `verify` setting for a handler that calls this service.
     pub(crate) fn verify(&self) -> String {
-        format!("verify = {{ url = \"{}/{{operation-id}}\" }}", self.url())
+        format!(
+            "verify = {{ url = \"{}/{{operation-id}}\", not-applied = 410 }}",
+            self.url()
+        )
     }
 
     pub(crate) fn start_outage(&mut self, outage: Outage) {
@@ -252,7 +255,7 @@ impl PaymentLog {
             (Some(Outage::Refused), _) => Reply::Reset,
             (Some(Outage::Unavailable), _) => Reply::Whole(503, String::new()),
             (Some(Outage::Silent), _) => Reply::Never,
-            (None, None) => Reply::Whole(404, String::new()),
+            (None, None) => Reply::Whole(410, String::new()),
             (None, Some(values)) => {
                 self.confirmed.push(values[0].clone());
                 Reply::Whole(200, values[0].clone())

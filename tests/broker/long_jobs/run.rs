@@ -52,7 +52,7 @@ impl Run {
         let draft = TopologyBuilder::new(Kafka::shared(), PARTITIONS.try_into().unwrap())
             .http(&service.url)
             .handler_key(&format!(
-                "accepted = {{ poll = \"location\", max-open = {max_open} }}"
+                "accepted = {{ poll = \"location\", max-open = {max_open}, succeeded.status = 200 }}"
             ))
             .tiers(&[poll_interval]);
         let mut test = TestPipeline::of(&draft);

@@ -244,10 +244,10 @@ fn urls_that_cannot_be_called_are_refused() {
 }
 
 #[tokio::test]
-async fn a_response_other_than_204_is_the_output_even_if_empty() {
+async fn a_body_is_the_output_and_an_empty_one_writes_none() {
     let server = Server::start(|seen| async move {
         match seen.body.as_slice() {
-            b"empty" => answer(202, &[], b""),
+            b"empty" => answer(200, &[], b""),
             _ => Reply::Send(
                 b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n"
                     .into(),
@@ -256,13 +256,12 @@ async fn a_response_other_than_204_is_the_output_even_if_empty() {
     })
     .await;
     let handler = writing(http(&server.url));
-    for (value, body) in [(&b"empty"[..], &b""[..]), (b"chunked", b"abcde")] {
-        let Outcome::Done(outputs) = deliver(&handler, value).await else {
-            panic!("failed")
-        };
-        assert_eq!(outputs.len(), 1);
-        assert_eq!(outputs[0].value.as_deref(), Some(body));
-    }
+    assert_eq!(deliver(&handler, b"empty").await, Outcome::done());
+    let Outcome::Done(outputs) = deliver(&handler, b"chunked").await else {
+        panic!("failed")
+    };
+    assert_eq!(outputs.len(), 1);
+    assert_eq!(outputs[0].value.as_deref(), Some(&b"abcde"[..]));
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::record::class::Class;
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::JobStatus;
 use redrive_handler::AnyHandler;
@@ -15,7 +16,14 @@ use redrive_testkit::repository_path;
 use super::place::{declared, deliver, delivery, envelope};
 use super::server::{Server, answer, bytes};
 
+const ANY_SUCCESS: &str = "succeeded.status = ['2xx', 303]";
+
 fn accepting(server: &Server, keys: &str) -> AnyHandler {
+    let keys = match keys {
+        "" => ANY_SUCCESS.to_owned(),
+        keys if keys.contains("succeeded") => keys.to_owned(),
+        keys => format!("{keys}, {ANY_SUCCESS}"),
+    };
     let keys = format!("output = 'out'\nhandler.http.accepted = {{ {keys} }}");
     declared(&server.url, &keys)
 }
@@ -106,7 +114,7 @@ async fn statuses_and_rules_give_a_poll_its_meaning() {
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, "sesame").unwrap();
     let keys = format!(
-        "handler.http.token.file = '{}'\nhandler.http.accepted = {{ {rules} }}",
+        "handler.http.token.file = '{}'\nhandler.http.accepted = {{ {rules}, {ANY_SUCCESS} }}",
         token.path().display()
     );
     let handler = declared(&server.url, &keys);
@@ -122,7 +130,12 @@ async fn statuses_and_rules_give_a_poll_its_meaning() {
         ("/409", "running /409"),
         ("/200/busy", "running /200/busy"),
         ("/200/bad", "job-failed"),
-        ("/500/bad", "no answer"),
+        ("/200/BAD", "job-failed"),
+        ("/500/bad", "job-failed"),
+        ("/409/bad", "job-failed"),
+        ("/500/other", "no answer"),
+        ("/401/bad", "no answer"),
+        ("/503/bad", "no answer"),
     ] {
         let url = origin(&server) + path;
         assert_eq!(
@@ -134,6 +147,26 @@ async fn statuses_and_rules_give_a_poll_its_meaning() {
     for seen in server.seen() {
         assert!(seen.line.starts_with("GET "));
         assert_eq!(seen.header("authorization"), Some("Bearer sesame"));
+    }
+}
+
+#[tokio::test]
+async fn an_error_ends_a_job_permanently_only_if_it_has_a_failed_state() {
+    let body = br#"{"runtimeStatus":"Failed","ok":false,"error":{}}"#;
+    let server = Server::with_response(bytes(500, &[], body)).await;
+    let poll = async |failed: &str| {
+        let keys = format!("code = '/runtimeStatus', failed = {{ {failed} }}");
+        call(&accepting(&server, &keys), Some(&server.url)).await
+    };
+    let JobStatus::Ended(Outcome::Failed(failure)) = poll("code = 'Failed'").await else {
+        panic!("the job has not ended")
+    };
+    assert_eq!(classify(&[], &failure).verdict.class, Class::Permanent);
+    for of_any_error in [
+        "json = '/ok', code = false",
+        "json = '/error', exists = true",
+    ] {
+        assert_eq!(summary(poll(of_any_error).await), "no answer");
     }
 }
 
@@ -150,7 +183,7 @@ async fn a_poll_goes_to_the_server_of_its_job_after_the_routes_have_changed() {
     let owner = Server::with_response(bytes(202, &["location: /jobs/7"], b"")).await;
     let other = Server::with_response(bytes(200, &[], b"another job's result")).await;
     let route = format!(
-        "handler.http.accepted = {{}}\nhandler.http.routes = [{{ when.tombstone = true, url = '{}' }}]",
+        "handler.http.accepted.succeeded.status = 200\nhandler.http.routes = [{{ when.tombstone = true, url = '{}' }}]",
         owner.url
     );
     for keys in ["", "poll = '/jobs?id={operation-id}'"] {
@@ -176,7 +209,7 @@ async fn a_state_that_cannot_be_read_is_no_success() {
     })
     .await;
     let keys = "handler.http.max-response-size = '1KiB'\n\
-                handler.http.accepted = { code = '/state', running.code = 'busy' }";
+                handler.http.accepted = { code = '/state', running.code = 'busy', succeeded.status = 200 }";
     let handler = declared(&server.url, keys);
     assert_eq!(open_and_poll(&handler, &handler).await, "job-state");
 }
@@ -260,6 +293,10 @@ async fn the_recipe_for_azure_follows_its_status_monitor() {
             "job-failed",
         ),
         (r#"{"id":"7","status":"Canceled"}"#, "job-failed"),
+        (r#"{"id":"7","status":"cancelled"}"#, "job-failed"),
+        (r#"{"id":"7","status":"rejected"}"#, "job-failed"),
+        (r#"{"id":"7","status":"InProgress"}"#, "running"),
+        (r#"{"id":"7","status":"succeeded"}"#, "done"),
         (r#"{"id":"7","status":"Paused"}"#, "job-state"),
         ("<html>Sign in</html>", "job-state"),
     ];
@@ -344,8 +381,9 @@ async fn a_redirect_needs_its_origin_and_its_status_listed_and_takes_no_credenti
     .await;
     let origins = format!("origins = '{}'", origin(&storage));
     let both = format!("{origins}, succeeded.status = 302");
+    let origins = format!("{origins}, {ANY_SUCCESS}");
     for (status, path, keys, expected) in [
-        (303, "/7", "", "job-location"),
+        (303, "/7", ANY_SUCCESS, "job-location"),
         (303, "/7", &origins, "done"),
         (303, "/expired", &origins, "no answer"),
         (302, "/7", &origins, "job-state"),

@@ -67,7 +67,7 @@ async fn each_verify_call_has_its_own_message_id() {
         let (_, server, file) = signing_handler().await;
         let keys = format!(
             "handler.http.signing-secrets.file = {:?}\n\
-             handler.http.verify = {{ method = '{method}', url = '{}&id={{operation-id}}' }}",
+             handler.http.verify = {{ method = '{method}', url = '{}&id={{operation-id}}', not-applied = 410 }}",
             file.path(),
             server.url
         );

@@ -130,7 +130,7 @@ fn an_unreadable_ca_file_is_rejected_at_startup() {
 async fn verification_trusts_the_private_ca_even_if_executions_use_plain_http() {
     let (url, serving) = serve(1);
     let keys = format!(
-        "handler.http.ca-file = {:?}\nhandler.http.verify.url = '{url}/{{operation-id}}'",
+        "handler.http.ca-file = {:?}\nhandler.http.verify.url = '{url}/{{operation-id}}'\nhandler.http.verify.not-applied = 410",
         fixture("ca.pem")
     );
     let finding = declared("http://localhost/", &keys)

@@ -9,7 +9,7 @@ const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 async fn sends(keys: &str, parents: &[&str], expected: [Option<&str>; 2]) {
     let server = Server::with_response(bytes(204, &[], b"")).await;
     let keys = format!(
-        "handler.http.verify.url = '{}&id={{operation-id}}'\n{keys}",
+        "handler.http.verify.url = '{}&id={{operation-id}}'\nhandler.http.verify.not-applied = 410\n{keys}",
         server.url
     );
     let handler = declared(&server.url, &keys);

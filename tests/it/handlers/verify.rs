@@ -12,10 +12,11 @@ const PATH: &str = "/ops/{operation-id}";
 
 fn asking(server: &Server, path: &str, more: &str) -> AnyHandler {
     let url = server.url.replace("/pay?a=1", path);
-    declared(
-        &server.url,
-        &format!("output = 'out'\nhandler.http.verify.url = '{url}'\n{more}"),
-    )
+    let mut keys = format!("output = 'out'\nhandler.http.verify.url = '{url}'\n{more}");
+    if !more.contains("not-applied") {
+        keys.push_str("\nhandler.http.verify.not-applied = 404");
+    }
+    declared(&server.url, &keys)
 }
 
 async fn ask(handler: &AnyHandler, id: &str) -> VerifyResult {

@@ -74,7 +74,7 @@ fn an_offset_version_has_no_base_from_the_clock() {
 
 #[test]
 fn the_verify_url_can_have_the_topic() {
-    let keys = "retry.tiers = ['5s']\nhandler.http.verify.url = 'URL/{topic}/{operation-id}'";
+    let keys = "retry.tiers = ['5s']\nhandler.http.verify.url = 'URL/{topic}/{operation-id}'\nhandler.http.verify.not-applied = 410";
     let fixture = Fixture::new(keys, |request| {
         let is_verify = request.line.starts_with("GET /orders/try~");
         answer(if is_verify { 200 } else { 504 }, &[], b"")

@@ -68,7 +68,9 @@ fn a_batch_has_the_row_and_the_operation() {
 
 #[test]
 fn a_verification_has_the_headers_of_the_call() {
-    let keys = format!("{KEYS}handler.http.verify.url = 'URL/done/{{operation-id}}'");
+    let keys = format!(
+        "{KEYS}handler.http.verify.url = 'URL/done/{{operation-id}}'\nhandler.http.verify.not-applied = 410"
+    );
     let fixture = Fixture::new(&keys, |request| {
         if request.line.starts_with("GET") {
             accepts(request)

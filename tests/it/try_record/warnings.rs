@@ -1,7 +1,6 @@
 //! Warnings about the data of a record, and the refusal of an output schema with an encryption rule.
 
 use redrive_registry_testkit::{Stub, counted, framed, long};
-use redrive_testkit::server::answer;
 use serde_json::{Value, json};
 
 use super::{Fixture, SCHEMA, accepts, run};
@@ -206,23 +205,6 @@ fn a_listed_column_is_unavailable_unless_the_old_row_shows_otherwise() {
         assert_eq!(request.header("cdc-partial"), is_partial.then_some("true"));
         assert_eq!(request.header("cdc-unavailable"), is_partial.then_some("c"));
         assert_eq!(found, "");
-    }
-}
-
-#[test]
-fn an_empty_response_that_becomes_an_output_gives_a_warning() {
-    let output = "retry.tiers = ['5s']\noutput = 'confirmed'";
-    let empty = Fixture::new(output, |_| answer(200, &[], b""));
-    assert!(warnings(&empty, &["--value", "{}"]).contains("204"));
-    let (_, report) = empty.json(&["--value", "{}"]);
-    assert_eq!(report["next"]["outputs"][0]["value"], "");
-    for quiet in [
-        Fixture::new(output, accepts),
-        Fixture::new(output, |_| answer(204, &[], b"")),
-        Fixture::new(output, |_| answer(200, &["redrive-tombstone: true"], b"")),
-        Fixture::new("retry.tiers = ['5s']", |_| answer(200, &[], b"")),
-    ] {
-        assert_eq!(warnings(&quiet, &["--value", "{}"]), "");
     }
 }
 

@@ -23,7 +23,6 @@ pub enum DataWarningKind {
     KeyFieldIgnored,
     AmbiguousNull,
     DeleteAsRow,
-    EmptyOutput,
     EncryptedInput,
     MaskedTenant,
     EqualIds,
@@ -44,7 +43,6 @@ impl DataWarningKind {
             Self::KeyFieldIgnored => "key-field-ignored",
             Self::AmbiguousNull => "ambiguous-null",
             Self::DeleteAsRow => "delete-as-row",
-            Self::EmptyOutput => "empty-output",
             Self::EncryptedInput => "encrypted-input",
             Self::MaskedTenant => "masked-tenant",
             Self::EqualIds => "equal-ids",
@@ -184,13 +182,13 @@ mod tests {
     fn too_many_warnings_of_one_kind_are_announced_and_hide_no_other_kind() {
         let warnings = DataWarnings::default();
         (0..1_000).for_each(|subject| raise(&warnings, DataWarningKind::AmbiguousNull, subject));
-        raise(&warnings, DataWarningKind::EmptyOutput, 0);
+        raise(&warnings, DataWarningKind::MaskedTenant, 0);
         let taken = warnings.take();
         let [more, other] = &taken[MAX_SUBJECTS_PER_KIND..] else {
             panic!("{taken:?}");
         };
         assert!(more.message.starts_with("there are more than 32"));
-        assert_eq!(other.kind, "empty-output");
+        assert_eq!(other.kind, "masked-tenant");
     }
 
     #[test]

@@ -94,7 +94,9 @@ impl Jobs {
         let max_size = http.max_response_size;
         let state = JobState::read(&self.spec, &response, max_size);
         match state.meaning {
-            PollMeaning::Succeeded => return http.result(response, &delivery.envelope).into(),
+            PollMeaning::Succeeded => {
+                return http.reader.result(response, &delivery.envelope).into();
+            }
             PollMeaning::Failed => return Outcome::Failed(state.failure(http, &response)).into(),
             PollMeaning::Running => {}
             PollMeaning::Unlisted
@@ -166,7 +168,7 @@ impl Jobs {
             let is_about_job = redirects == 0 || !has_left && !is_renamed;
             return match state.meaning {
                 PollMeaning::Running => running(job, &response),
-                PollMeaning::Succeeded => http.result(response, &delivery.envelope).into(),
+                PollMeaning::Succeeded => http.reader.result(response, &delivery.envelope).into(),
                 PollMeaning::Failed if is_about_job => {
                     Outcome::Failed(state.failure(http, &response)).into()
                 }

@@ -122,7 +122,7 @@ impl ResponseReader {
             }
             (ResponseBody::Whole(_), OutputMode::Written) if is_tombstone => written(None),
             (ResponseBody::Whole(value), OutputMode::Written)
-                if status != StatusCode::NO_CONTENT =>
+                if status != StatusCode::NO_CONTENT && !value.is_empty() =>
             {
                 written(Some(value))
             }

@@ -1,7 +1,7 @@
 //! Verification requests, which ask the handler whether an operation was applied.
 //!
-//! A 404 allows the work to be repeated. So a request must go to exactly its operation's URL or not
-//! be sent, and must not be served from a cache.
+//! A response can allow the work to be repeated. So a request must go to exactly its operation's URL
+//! or not be sent, and must not be served from a cache.
 
 use crate::http::client::EndpointClient;
 use crate::http::url_template::OperationUrl;
@@ -64,7 +64,7 @@ impl Verifier {
             .ok_or(failure)?
         {
             VerifyStatus::Applied => Ok(VerifyResult::Applied(
-                http.result(response, &delivery.envelope),
+                http.reader.result(response, &delivery.envelope),
             )),
             VerifyStatus::NotApplied => Ok(VerifyResult::NotApplied),
             VerifyStatus::Pending => Ok(VerifyResult::Pending),

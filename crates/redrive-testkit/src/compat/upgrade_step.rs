@@ -1,13 +1,42 @@
-//! Applies the upgrade step of `docs/operations/editions.md` to a topology, with the block of that page.
+//! Applies the documented upgrade steps to a topology, with the block of `docs/operations/editions.md`.
 
 use toml::de::DeTable;
 use toml::{Table, Value, toml};
 
 const PAGE: &str = include_str!("../../../../docs/operations/editions.md");
 
-/// Returns a topology of edition 2 with the ids and the behaviour of `text`. A text that has edition 2 is returned
-/// unchanged. Any other loses its comments and layout, so edit it first.
+/// Returns a current topology with the ids and the behaviour of `text`. A text that needs a step loses its
+/// comments and layout, so edit it first.
 pub fn upgraded(text: &str) -> String {
+    with_edition_2(&with_former_statuses(text))
+}
+
+/// Writes the statuses that were the defaults of `verify` and `accepted` up to 0.5.0.
+fn with_former_statuses(text: &str) -> String {
+    let mut topology: Table = text.parse().unwrap();
+    let before = topology.clone();
+    for (_, pipeline) in topology["pipeline"].as_table_mut().unwrap().iter_mut() {
+        let pipeline = pipeline.as_table_mut().unwrap();
+        if find(pipeline, "handler.http.verify").is_some_and(Value::is_table) {
+            fill(pipeline, toml! { handler.http.verify.not-applied = 404 });
+        }
+        if find(pipeline, "handler.http.accepted").is_some_and(Value::is_table)
+            && find(pipeline, "handler.http.accepted.succeeded").is_none()
+        {
+            let step = "handler.http.accepted.succeeded.status = ['2xx', 303]";
+            fill(pipeline, step.parse().unwrap());
+        }
+    }
+    if topology == before {
+        return text.to_owned();
+    }
+    let pipelines = topology.remove("pipeline").unwrap();
+    let in_order = pipeline_names(text).into_iter();
+    let texts = in_order.map(|name| pipeline_text(&name, pipelines[&name].clone()));
+    format!("{topology}\n{}", Vec::from_iter(texts).join("\n"))
+}
+
+fn with_edition_2(text: &str) -> String {
     let mut topology: Table = text.parse().unwrap();
     let edition = topology.remove("edition");
     if edition == Some(2.into()) || edition == Some("2".into()) {
@@ -27,7 +56,6 @@ pub fn upgraded(text: &str) -> String {
     let defaults = topology["defaults"].as_table_mut().unwrap();
     count_all_failures(defaults);
 
-    // A `Table` sorts its keys, so each pipeline is written separately to keep their order.
     let mut texts = vec![topology.to_string()];
     let defaults = topology["defaults"].as_table().unwrap();
     for name in pipeline_names(text) {
@@ -41,10 +69,15 @@ pub fn upgraded(text: &str) -> String {
         if needs_key_order(pipeline, defaults) {
             fill(pipeline, toml! { workers.commit-order = "key" });
         }
-        let named = Table::from_iter([(name, pipeline.clone().into())]);
-        texts.push(Table::from_iter([("pipeline".to_owned(), named.into())]).to_string());
+        texts.push(pipeline_text(&name, pipeline.clone().into()));
     }
     texts.join("\n")
+}
+
+/// A `Table` sorts its keys, so each pipeline is written separately to keep their order.
+fn pipeline_text(name: &str, pipeline: Value) -> String {
+    let named = Table::from_iter([(name.to_owned(), pipeline)]);
+    Table::from_iter([("pipeline".to_owned(), named.into())]).to_string()
 }
 
 fn documented_block() -> Table {

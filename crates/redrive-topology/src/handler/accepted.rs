@@ -31,7 +31,7 @@ pub(crate) fn read(
     let field = ACCEPTED.unless_off(http)?;
     if field.value.as_bool().is_some() {
         let message = format!("`{}` takes a table, found a boolean", field.path);
-        let hint = "write `accepted = {}` to poll the `Location` of a 202, or `accepted = \"off\"`";
+        let hint = "write a table with `succeeded` to poll the `Location` of a 202, or `accepted = \"off\"`";
         field.report(Code::WrongType, message, hint);
         return None;
     }
@@ -65,7 +65,7 @@ pub(crate) fn read(
         code: CODE.read(&section).or(handler.code.clone()),
         running: RUNNING.read(&section),
         failed: FAILED.read(&section),
-        succeeded: SUCCEEDED.read(&section).unwrap_or_default(),
+        succeeded: succeeded(&section),
     };
     let needs_code = accepted
         .rules()
@@ -79,6 +79,20 @@ pub(crate) fn read(
         section.report_key(Code::NeedsCode, message, hint);
     }
     Some(accepted)
+}
+
+/// Some services respond to a poll with 200 only once the job has succeeded, and others always do.
+fn succeeded(section: &Section<'_>) -> Vec<JobRule> {
+    let field = SUCCEEDED.field(section);
+    if section.valid_table.is_ok() && field.is_none_or(|field| field.one_or_more().is_empty()) {
+        let message = format!(
+            "`{}` needs `succeeded`, because a 200 can also report a job that still runs or has failed",
+            section.path
+        );
+        let hint = r#"if the body has the state, write for example `code = "/status"` and `succeeded.code = "done"`; if only a successful job returns 200, write `succeeded.status = 200`"#;
+        section.report_key(Code::MissingKey, message, hint);
+    }
+    SUCCEEDED.read(section).unwrap_or_default()
 }
 
 fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
@@ -263,7 +277,7 @@ table!(
     const SUCCEEDED: Key<Vec<JobRule>> = key(
         "succeeded",
         &RULES,
-        "The only responses that mean that the job has succeeded. A redirect among them leads to the result. Default: 303, and any other 2xx than 202.",
+        "The only responses that mean that the job has succeeded. A redirect among them leads to the result. Required.",
     );
 );
 
@@ -275,7 +289,7 @@ table!(
     const RULE_CODE: Key<Vec<String>> = key(
         failure::CODE.name(),
         &CODES,
-        "Matches a response with one of these values in the field. Without `status`, it must be a 2xx response.",
+        "Matches a response with one of these values in the field, in any letter case. Without `status`, it must be a 2xx response or, for `failed`, an [error that is about the job](jobs.md#the-state-of-a-job).",
     );
 
     const EXISTS: Key<bool> = key(

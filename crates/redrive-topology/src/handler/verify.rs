@@ -21,7 +21,11 @@ pub(super) fn read(section: &Section<'_>, timeout: Duration) -> ParseResult<Veri
     let url = URL.read_required(section, EXAMPLE);
     let method = METHOD.read(section);
     let timeout = TIMEOUT.read_or(section, timeout);
-    let lists = [APPLIED, NOT_APPLIED, PENDING].map(|list| statuses(section, &list));
+    let lists = [
+        statuses(section, &APPLIED),
+        not_applied(section),
+        statuses(section, &PENDING),
+    ];
     check_disjoint(section.parser, lists.iter().flatten().collect());
     let [applied, not_applied, pending] =
         lists.map(|list| list.iter().map(|listed| listed.status).collect());
@@ -78,10 +82,30 @@ fn statuses(section: &Section<'_>, setting: &Setting<Vec<u16>>) -> Vec<ListedSta
             })
             .collect();
     };
+    written(&field, list, setting.default)
+}
+
+/// There is no default, because the usual status is 404, which a wrong URL returns too.
+fn not_applied(section: &Section<'_>) -> Vec<ListedStatus> {
+    if let Some(field) = NOT_APPLIED.field(section) {
+        return written(&field, NOT_APPLIED.name(), "410");
+    }
+    if section.valid_table.is_ok() {
+        let message = format!(
+            "`{}` needs `not-applied`, the status after which a call is repeated",
+            section.path
+        );
+        let hint = "return 410 for an unknown operation, and write `not-applied = 410`; with 404, a wrong URL would repeat completed work";
+        section.report_key(Code::MissingKey, message, hint);
+    }
+    Vec::new()
+}
+
+fn written(field: &Field<'_>, list: &'static str, example: &str) -> Vec<ListedStatus> {
     let items = field.one_or_more();
     if items.is_empty() && list != PENDING.name() {
         let message = format!("`{}` is empty: no response could match it", field.path);
-        let hint = format!("like `{list} = {}`", setting.default);
+        let hint = format!("like `{list} = {example}`");
         field.report(Code::OutOfRange, message, hint);
     }
     let listed = |item: Field<'_>| {
@@ -149,12 +173,11 @@ table!(
     )
     .with_default("[200, 204]");
 
-    const NOT_APPLIED: Setting<Vec<u16>> = key(
+    const NOT_APPLIED: Key<Vec<u16>> = key(
         "not-applied",
         &OneOrMore(STATUSES),
-        "Statuses that mean that the call did not take effect and never will, so redrive may repeat it. Default: {default}.",
-    )
-    .with_default("[404]");
+        "Statuses that mean that the call did not take effect and never will, so redrive may repeat it. Use one that a wrong URL does not return, such as 410. Required.",
+    );
 
     const PENDING: Setting<Vec<u16>> = key(
         "pending",

@@ -15,7 +15,7 @@ pub struct Accepted {
     pub code: Option<Pointer>,
     pub running: Vec<JobRule>,
     pub failed: Vec<JobRule>,
-    /// If it has any rule, nothing else is a success.
+    /// Nothing else is a success.
     pub succeeded: Vec<JobRule>,
 }
 
@@ -87,11 +87,16 @@ pub enum PollMeaning {
 impl Accepted {
     /// Interprets the response to a poll, or a 2xx response to the record's request.
     pub fn meaning(&self, status: u16, field: impl Fn(&Pointer) -> BodyField) -> PollMeaning {
-        let matches = |rule: &JobRule| {
+        let matches_at = |status, rule: &JobRule| {
             let found = self.pointer_of(rule).map_or(BodyField::Unknown, &field);
-            rule.matches(status, found)
+            rule.matches(status, self.as_listed(found))
         };
-        if self.failed.iter().any(matches) {
+        let matches = |rule: &JobRule| matches_at(status, rule);
+        // Some services report a failed job with an error status too.
+        let matches_state = |rule: &JobRule| rule.names_states() && matches_at(200, rule);
+        if self.failed.iter().any(matches)
+            || may_be_about_job(status) && self.failed.iter().any(matches_state)
+        {
             return PollMeaning::Failed;
         }
         if self.running.iter().any(matches) {
@@ -106,8 +111,7 @@ impl Accepted {
             };
         }
         let meaning = PollMeaning::of_status(status);
-        let is_success = matches!(meaning, PollMeaning::Succeeded | PollMeaning::SeeOther);
-        if is_success && !self.succeeded.is_empty() {
+        if matches!(meaning, PollMeaning::Succeeded | PollMeaning::SeeOther) {
             return PollMeaning::Unlisted;
         }
         meaning
@@ -129,16 +133,40 @@ impl Accepted {
         lists.into_iter().flatten()
     }
 
-    /// Names the failure of a job that a 2xx response reports, whose status would say nothing.
-    pub fn name_failure(failure: &mut Failure) {
-        if let Cause::Status {
-            status: ..300,
-            reason,
-            ..
-        } = &mut failure.cause
-        {
+    /// Names the failure of a job that only its state reports. It is classified as in a 200, because
+    /// a 500 would make a job that has ended look like a call that is worth repeating.
+    pub fn name_failure(&self, failure: &mut Failure) {
+        let Cause::Status { status, reason, .. } = &mut failure.cause else {
+            return;
+        };
+        let mut listed = self.failed.iter().flat_map(|rule| &rule.when.status);
+        let status_means_failed = PollMeaning::of_status(*status) == PollMeaning::Failed
+            || listed.any(|range| range.contains(&*status));
+        if *status >= 300 && !status_means_failed {
+            *status = 200;
+        }
+        if *status < 300 {
             reason.get_or_insert(JOB_FAILED);
         }
+    }
+
+    /// Replaces a state by the rule's spelling, if it differs only in letter case.
+    fn as_listed(&self, field: BodyField) -> BodyField {
+        let BodyField::Code(state) = field else {
+            return field;
+        };
+        if self.rules().any(|rule| rule.when.code.contains(&state)) {
+            return BodyField::Code(state);
+        }
+        // If several spellings are listed, that of a success comes last.
+        let rules = self
+            .failed
+            .iter()
+            .chain(&self.running)
+            .chain(&self.succeeded);
+        let mut codes = rules.flat_map(|rule| &rule.when.code);
+        let listed = codes.find(|code| code.eq_ignore_ascii_case(&state));
+        BodyField::Code(listed.cloned().unwrap_or(state))
     }
 
     fn pointer_of<'a>(&'a self, rule: &'a JobRule) -> Option<&'a Pointer> {
@@ -161,6 +189,12 @@ impl Default for Poll {
 impl JobRule {
     pub const fn reads_body(&self) -> bool {
         !self.when.code.is_empty() || self.exists.is_some()
+    }
+
+    /// Whether it lists states for any status. A boolean is none: any error can have `"ok": false`.
+    fn names_states(&self) -> bool {
+        let is_state = |code: &String| code.parse::<bool>().is_err();
+        self.when.status.is_empty() && self.when.code.iter().any(is_state)
     }
 
     fn matches(&self, status: u16, field: BodyField) -> bool {
@@ -198,4 +232,10 @@ impl PollMeaning {
             _ => Self::Inconclusive,
         }
     }
+}
+
+/// Whether an error response to a poll can report the state of the job. The others come from a
+/// login, a rate limit, a router or a gateway, whose bodies can say `"status": "failed"` too.
+const fn may_be_about_job(status: u16) -> bool {
+    status >= 400 && !matches!(status, 401 | 403..=408 | 421 | 425 | 429 | 502..=504)
 }

@@ -13,7 +13,7 @@ use super::compiled::pipeline;
 
 const DEFAULTS: &str = r#"
 [defaults]
-handler.http = { url = "http://a/", timeout = "3s", concurrency = 7, verify.url = "http://a/{operation-id}" }
+handler.http = { url = "http://a/", timeout = "3s", concurrency = 7, verify.url = "http://a/{operation-id}", verify.not-applied = 404 }
 retry = { tiers = ["5s", "1m"], unknown = "dead-letter", crash-limit = 2 }
 failure = [{ status = [429, "5xx"], class = "throttled", tiers = ["60s"] }]
 limits = { rate = "10/m", group = "bank", shares.new = 5, breaker.min = 3, flood = "100/5m" }

@@ -87,7 +87,7 @@ impl<'a> JobState<'a> {
 
     pub(super) fn failure(&self, http: &EndpointHandler, response: &FullResponse) -> Failure {
         let mut failure = http.reader.failure(response);
-        Accepted::name_failure(&mut failure);
+        http.jobs.spec.name_failure(&mut failure);
         // The detail of any other status has the message already.
         if response.status.is_success()
             && let Some(message) = error_message::of(response)

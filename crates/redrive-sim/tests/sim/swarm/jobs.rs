@@ -182,7 +182,9 @@ impl World {
         let outcome = job.outcome.clone().filter(|_| has_ended);
         let mut rules = job_rules();
         if self.bug == Some(Bug::UnlistedStateSucceeds) {
-            rules.succeeded.clear();
+            let mut any_state = JobRule::default();
+            any_state.when.status.push(200..=200);
+            rules.succeeded = vec![any_state];
         }
         match rules.meaning(status, |_| BodyField::Code(state.to_owned())) {
             PollMeaning::Running => self.service.running(index),

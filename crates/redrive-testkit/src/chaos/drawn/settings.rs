@@ -98,6 +98,7 @@ fn handler(policy: &Policy, keys: &mut Keys) {
     keys.set("handler.http.adaptive-concurrency", adapts);
     if let Some(jobs) = &policy.jobs {
         keys.text("handler.http.accepted.poll", "location");
+        keys.text("handler.http.accepted.succeeded.status", "2xx");
         keys.set("handler.http.accepted.max-open", jobs.max_open * JOB_SLOTS);
     }
     if let Some(batch) = policy.batch {

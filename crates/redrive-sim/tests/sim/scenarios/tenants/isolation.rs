@@ -275,7 +275,9 @@ fn the_retry_after_of_a_mixed_batch_stops_only_the_tenant_that_causes_it() {
 #[test]
 fn with_verify_a_backlog_keeps_its_rate_after_a_graceful_handover() {
     let mut plan = Plan::new(records(backlog(0, 3_000)), |_, _| Response::USUAL);
-    plan.settings = "handler.http.verify.url = 'http://localhost:8080/{operation-id}'".to_owned();
+    plan.settings =
+        "handler.http.verify = { url = 'http://localhost:8080/{operation-id}', not-applied = 410 }"
+            .to_owned();
     plan.incidents = vec![(0, Incident::Pause(0)), (6 * SECOND, Incident::Resume(0))];
     plan.incidents.push((5 * SECOND, Incident::Revoke));
     plan.tenants = Some("rate = '60/s'".to_owned());

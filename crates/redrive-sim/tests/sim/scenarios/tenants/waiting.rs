@@ -278,7 +278,8 @@ fn a_retry_that_the_state_topic_refuses_is_a_dead_letter() {
 
 #[test]
 fn a_resend_keeps_its_order_across_kills_aborts_and_the_removal_of_the_table() {
-    let verify = "handler.http.verify.url = 'http://localhost:8080/{operation-id}'";
+    let verify =
+        "handler.http.verify = { url = 'http://localhost:8080/{operation-id}', not-applied = 410 }";
     let latest = "order = { guard = 'latest', version = { header = 'rev' } }";
     for (seed, settings) in (0..12).zip(["", PARK, latest, verify].into_iter().cycle()) {
         let mut plan = resend();
