@@ -29,6 +29,7 @@ use crate::http::response_body::FullResponse;
 use crate::http::routes::Routes;
 use crate::http::signature::{Nonce, Signer};
 use crate::http::token::BearerToken;
+use crate::http::undeclared_jobs::UndeclaredJobs;
 use crate::http::verify::Verifier;
 use crate::passthrough::OutputMode;
 use crate::{BuildHandlerError, Delivery, Handler};
@@ -59,6 +60,7 @@ mod response_body;
 mod routes;
 mod signature;
 mod token;
+mod undeclared_jobs;
 mod url_template;
 mod value;
 mod verify;
@@ -86,6 +88,8 @@ pub(super) struct EndpointHandler {
     reader: ResponseReader,
     verifier: Option<Verifier>,
     jobs: Jobs,
+    /// `None` if the topology has `accepted`.
+    undeclared_jobs: Option<UndeclaredJobs>,
     recording: Option<Recording>,
 }
 
@@ -116,6 +120,7 @@ impl EndpointHandler {
             routes: Routes::new(&spec.routes, (template.url(), &client), connect)?,
             delete_check: DeleteCheck::new(pipeline, warnings),
             jobs: Jobs::new(spec, template.url())?,
+            undeclared_jobs: (!spec.declares_jobs).then(UndeclaredJobs::default),
             warnings: warnings.clone(),
             body_part: spec.body_part.clone(),
             client,
@@ -316,10 +321,22 @@ impl EndpointHandler {
 
 impl Handler for EndpointHandler {
     async fn handle(&self, mut delivery: Delivery) -> Outcome {
-        match self.execute(&mut delivery).await {
-            Ok((response, _)) => self.reader.result(response, &delivery.envelope),
-            Err(outcome) => outcome,
+        if let Some(jobs) = &self.undeclared_jobs
+            && let Err(waits) = jobs.check_request(&delivery.envelope.origin)
+        {
+            return Outcome::Failed(waits);
         }
+        let response = match self.execute(&mut delivery).await {
+            Ok((response, _)) => response,
+            Err(outcome) => return outcome,
+        };
+        if let Some(jobs) = &self.undeclared_jobs
+            && self.reader.failure_by_rule(&response).is_none()
+            && let Err(waits) = jobs.check_response(&delivery.envelope.origin, &response)
+        {
+            return Outcome::Failed(waits);
+        }
+        self.reader.result(response, &delivery.envelope)
     }
 
     async fn handle_batch(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Outcome>, Failure> {

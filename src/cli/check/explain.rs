@@ -131,6 +131,17 @@ impl Explanation {
                 let is_http = pipeline.handler.http().is_some();
                 if is_2xx(&response.cause) && (failure.rule.is_none() || !is_http) {
                     return match job_meaning(pipeline, response) {
+                        None if response.cause.http_status() == Some(202)
+                            && pipeline
+                                .handler
+                                .http()
+                                .is_some_and(|http| !http.declares_jobs) =>
+                        {
+                            if_called(
+                                "success",
+                                "the record is done, unless the response names a job: then it waits for `accepted`",
+                            )
+                        }
                         None | Some(PollMeaning::Succeeded) => {
                             if_called("success", "the record is done")
                         }

@@ -8,6 +8,7 @@ use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::class::Class;
 use redrive_core::record::headers::job::JobLocation;
+use redrive_core::record::position::Offset;
 use redrive_core::retry::job::JobStatus;
 use redrive_handler::AnyHandler;
 use redrive_handler::http::call_job;
@@ -76,10 +77,55 @@ async fn a_202_opens_a_job_only_with_the_table() {
         summary(call(&by_id, None).await),
         format!("running {}/jobs?id=payments.in%2F3%2F42", origin(&server))
     );
-    assert_eq!(
-        deliver(&declared(&server.url, ""), b"").await,
-        Outcome::done()
-    );
+    let off = declared(&server.url, "handler.http.accepted = 'off'");
+    assert_eq!(deliver(&off, b"").await, Outcome::done());
+}
+
+/// The cause of the failure of the record at this offset.
+async fn cause_at(handler: &AnyHandler, offset: i64, value: &'static [u8]) -> Option<Cause> {
+    let mut envelope = envelope(Some(value));
+    envelope.origin.offset = Offset(offset);
+    match handler.handle(delivery(envelope)).await {
+        Outcome::Done(_) => None,
+        Outcome::Failed(failure) => Some(failure.cause),
+    }
+}
+
+#[tokio::test]
+async fn without_the_table_a_response_that_names_a_job_is_no_success() {
+    for (status, header, body, waits) in [
+        (202, "location: /jobs/7", "", true),
+        (202, "content-location: /jobs/7", "", true),
+        (201, "azure-asyncoperation: /jobs/7", "", true),
+        (202, "server: test", r#"{"statusUrl":"/jobs/7"}"#, true),
+        (202, "server: test", r#"{"status":"queued"}"#, false),
+        (202, "server: test", "", false),
+        (201, "location: /orders/7", "", false),
+    ] {
+        let server = Server::with_response(bytes(status, &[header], body.as_bytes())).await;
+        let cause = cause_at(&declared(&server.url, ""), 0, b"video").await;
+        let expected = waits.then_some(Cause::UnsettledResponse);
+        assert_eq!(cause, expected, "{status} {header} {body}");
+    }
+}
+
+#[tokio::test]
+async fn a_record_that_waits_for_the_table_is_sent_once_and_others_continue_up_to_a_limit() {
+    let server = Server::start(|seen| {
+        let status = if seen.body == b"video" { 202 } else { 200 };
+        ready(answer(status, &["location: /jobs/7"], b""))
+    })
+    .await;
+    let handler = declared(&server.url, "");
+    for offset in 0..100 {
+        assert_eq!(cause_at(&handler, 1_000, b"text").await, None);
+        for expected in [Cause::UnsettledResponse, Cause::Unsettled] {
+            assert_eq!(cause_at(&handler, offset, b"video").await, Some(expected));
+        }
+    }
+    let beyond_the_limit = cause_at(&handler, 100, b"video").await;
+    assert_eq!(beyond_the_limit, Some(Cause::Unsettled));
+    assert_eq!(server.seen().len(), 200);
 }
 
 #[tokio::test]

@@ -122,6 +122,7 @@ pub(crate) fn http(url: &str) -> HttpHandler {
         code: None,
         verify: None,
         accepted: None,
+        declares_jobs: false,
         cloudevents: CloudEvents::Forward,
         output_headers: OutputHeaders::DescribeResponse,
         max_connection_age: Some(LONG),

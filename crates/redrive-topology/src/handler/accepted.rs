@@ -21,7 +21,7 @@ use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::pointer::Pointer;
 
-/// Returns `None` if a 202 is a success. Otherwise also sets the limit.
+/// Returns `None` if jobs are not polled. Otherwise also sets the limit.
 pub(crate) fn read(
     http: &Section<'_>,
     handler: &HttpHandler,
@@ -223,12 +223,11 @@ fn rule(item: &Field<'_>) -> ParseResult<JobRule> {
     Ok(rule)
 }
 
-pub(super) const ACCEPTED: Setting = key(
+pub(super) const ACCEPTED: Key = key(
     "accepted",
     &Shape::AnyOf(&[Shape::Table(&ACCEPTED_TABLE), OFF]),
-    "Treats a 202 as a [job that finishes later](jobs.md), and polls it. Default: {default}.",
-)
-.with_default("off");
+    "Treats a 202 as a [job that finishes later](jobs.md), and polls it. With `\"off\"`, every 202 is a success. Default: a record waits if its response names a job.",
+);
 
 table!(
     const ACCEPTED_TABLE: TableKeys = TableKeys::new("accepted");

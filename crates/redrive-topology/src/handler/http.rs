@@ -48,6 +48,7 @@ pub(super) fn read(section: &Section<'_>) -> ParseResult<HttpHandler> {
         max_response_size: max_response_size.and_then(|size| usize::try_from(size).ok()),
         routes: Vec::new(),
         accepted: None,
+        declares_jobs: ACCEPTED.field(section).is_some(),
         body_part: BODY.read(section),
         login: login::read(section),
         signing_secrets: SIGNING_SECRETS.read(section).unwrap_or_default(),
@@ -218,7 +219,7 @@ table!(
     )
     .with_default("off");
 
-    const ACCEPTED: Setting = accepted::ACCEPTED;
+    const ACCEPTED: Key = accepted::ACCEPTED;
 );
 
 const BODY_PART_TABLE: TableKeys = TableKeys {

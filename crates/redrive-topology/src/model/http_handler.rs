@@ -64,6 +64,9 @@ pub struct HttpHandler {
     pub verify: Option<Verify>,
     /// How jobs are polled. It is set together with the policy's `jobs`.
     pub accepted: Option<Accepted>,
+    /// Whether the topology has `accepted`, even as `"off"`. If not, a response that names a job is no
+    /// success.
+    pub declares_jobs: bool,
     /// How a record that is already a CloudEvent is sent.
     pub cloudevents: CloudEvents,
     /// Which headers an output record gets.
