@@ -326,8 +326,7 @@ fn describe_handler(pipeline: &Pipeline) -> String {
             let timeout = format_duration(http.timeout);
             format!(
                 "POST {}, timeout {timeout}, {} at a time",
-                redact_query(&http.url),
-                http.concurrency
+                http.url, http.concurrency
             )
         }
         HandlerSpec::Passthrough(passthrough) => {
@@ -335,12 +334,6 @@ fn describe_handler(pipeline: &Pipeline) -> String {
         }
         HandlerSpec::Rust { name } => format!("{name}, written in Rust"),
     }
-}
-
-/// Hides the query string, which may contain an API key.
-fn redact_query(url: &str) -> String {
-    url.split_once('?')
-        .map_or_else(|| url.to_owned(), |(url, _)| format!("{url}?***"))
 }
 
 fn own_topic(topic: &OwnTopic) -> String {
@@ -394,7 +387,7 @@ fn to_json(file: &Path, topology: &Topology, topics: &TopicSummary) -> Value {
         "properties": Value::Object(properties.collect()),
         "memory_budget_bytes": topology.memory_budget,
         "listen": topology.http.listen.to_string(),
-        "schema_registry": topology.schema_registry.as_ref().map(|registry| &registry.urls),
+        "schema_registry": topology.schema_registry.as_ref().map(|registry| Vec::from_iter(registry.urls.iter().map(ToString::to_string))),
         "footprint": topics.to_json(),
         "pipelines": topology.pipelines.iter().map(pipeline_to_json).collect::<Vec<_>>(),
     })

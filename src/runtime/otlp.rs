@@ -78,7 +78,7 @@ struct OtlpExporter {
 
 impl OtlpExporter {
     fn new(spec: &Tracing, resource: &Resource) -> Result<Self, HttpError> {
-        let url = Url::parse(&spec.url)?;
+        let url = Url::parse(&spec.url.plain)?;
         // Set here because the library would percent-decode the values.
         let mut headers = HeaderMap::new();
         for (name, text) in &spec.headers {
@@ -127,7 +127,8 @@ struct CollectorConnection {
     headers: HeaderMap,
     /// Driven by the exporter thread and not shared with handlers. `None` once dropped.
     runtime: Option<Runtime>,
-    /// Why the last request failed. The library reports every failure as "network error".
+    /// Why the last request failed. The library reports only "network error", or quotes the URL and the
+    /// response, which may hold secrets.
     last_error: Mutex<Option<String>>,
 }
 
@@ -151,10 +152,11 @@ impl HttpClient for CollectorConnection {
         *self
             .last_error
             .lock()
-            .unwrap_or_else(PoisonError::into_inner) = response
-            .as_ref()
-            .err()
-            .map(|error| format_error_chain(&**error));
+            .unwrap_or_else(PoisonError::into_inner) = match &response {
+            Ok(response) if response.status().is_success() => None,
+            Ok(response) => Some(format!("the collector returned {}", response.status())),
+            Err(error) => Some(format_error_chain(&**error)),
+        };
         response
     }
 }

@@ -26,7 +26,7 @@ const API_KEY: &str = "sk-live-123";
 struct Incident<'a> {
     url: &'a str,
     reason: &'a str,
-    /// Part of the handler's or the HTTP client's text.
+    /// Part of the HTTP client's text, which is shown, or of the handler's, which stays with the record.
     detail: &'a str,
     next: &'a str,
     /// Whether the circuit breaker opens, so that the backlog stays.
@@ -155,12 +155,8 @@ fn is_visible(
         assert!(line.contains(&format!("origin=\"{source}/0/")), "{line}");
     }
     for text in [first[0], &status, &strict.1] {
-        assert!(
-            [reason, detail, url]
-                .iter()
-                .all(|cause| text.contains(cause)),
-            "{text}"
-        );
+        assert!(text.contains(reason) && text.contains(url), "{text}");
+        assert_eq!(text.contains(detail), is_outage, "{text}");
     }
     for text in [&log, &status, &strict.1] {
         assert!(

@@ -4,7 +4,7 @@
 use std::error::Error;
 
 use redrive_topology::model::{ClientLogin, Token};
-use redrive_topology::text_file;
+use redrive_topology::secret;
 
 mod oauth;
 pub mod oidc;
@@ -35,12 +35,11 @@ pub fn http_client_builder(
     Ok(builder)
 }
 
-/// Returns the current text of a secret, without the line break at the end of a file.
-pub fn read_secret(secret: &Token) -> Result<String, String> {
-    match secret {
+/// Returns the current text of a secret.
+pub fn read_secret(source: &Token) -> Result<String, String> {
+    match source {
         Token::Fixed(text) => Ok(text.plain.clone()),
-        Token::File(path) => text_file::read_named(path)
-            .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+        Token::File(path) => secret::read(path)
             .map_err(|error| format!("the file `{}` cannot be read: {error}", path.display())),
     }
 }

@@ -18,7 +18,7 @@ use crate::cache::Cache;
 use crate::frame::SchemaName;
 use crate::schema::CompiledSchema;
 use client::RegistryClient;
-use redrive_topology::model::{OutputSchema, SchemaRegistry};
+use redrive_topology::model::{OutputSchema, SchemaRegistry, Text};
 
 mod client;
 pub(super) mod encryption;
@@ -152,9 +152,9 @@ impl Registry {
     /// # Errors
     ///
     /// Returns the reason why it is not.
-    pub async fn probe(settings: &SchemaRegistry, url: &str, subject: &str) -> Result<(), String> {
+    pub async fn probe(settings: &SchemaRegistry, url: &Text, subject: &str) -> Result<(), String> {
         let mut settings = settings.clone();
-        settings.urls = vec![url.to_owned()];
+        settings.urls = vec![url.clone()];
         RegistryClient::new(&settings)?.probe(subject).await
     }
 

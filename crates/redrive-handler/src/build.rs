@@ -28,7 +28,7 @@ pub enum BuildHandlerError {
         registered: Option<String>,
     },
     /// The URL is invalid.
-    #[error("handler url `{url}` cannot be called: {why}\nhint: {hint}")]
+    #[error("handler url `{}` cannot be called: {why}\nhint: {hint}", redrive_core::text::url::host_only(.url))]
     Url {
         /// The URL, without user and password.
         url: String,

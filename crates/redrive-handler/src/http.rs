@@ -20,6 +20,7 @@ use hyper::{Method, Uri};
 use tokio::time::Instant;
 
 use crate::http::client::{EndpointClient, HttpRequest};
+use crate::http::credentials::Recipients;
 use crate::http::delete_check::DeleteCheck;
 use crate::http::jobs::Jobs;
 use crate::http::outcome::ResponseReader;
@@ -44,6 +45,7 @@ mod body_part;
 pub mod client;
 mod code;
 mod connection;
+mod credentials;
 mod delete_check;
 mod error_message;
 mod http1;
@@ -81,6 +83,7 @@ pub(super) struct EndpointHandler {
     delete_check: DeleteCheck,
     warnings: DataWarnings,
     body_part: Option<Pointer>,
+    recipients: Recipients,
     token: Option<BearerToken>,
     signer: Option<Signer>,
     timeout: Duration,
@@ -125,6 +128,7 @@ impl EndpointHandler {
             body_part: spec.body_part.clone(),
             client,
             template,
+            recipients: Recipients::new(spec),
             token: BearerToken::new(spec)?,
             signer: Signer::new(&spec.signing_secrets)?,
             timeout: spec.timeout,
@@ -161,6 +165,10 @@ impl EndpointHandler {
         (url, records): (&Uri, impl Hash),
         request: impl Fn() -> HttpRequest,
     ) -> Result<FullResponse, Failure> {
+        if !self.recipients.include(url) {
+            let request = || self.recipients.strip(request());
+            return self.exchange(client, request, self.limits(timeout)).await;
+        }
         let Some(token) = &self.token else {
             return self
                 .call(client, &request, None, self.limits(timeout))
@@ -290,7 +298,9 @@ impl EndpointHandler {
             }
             request
         };
-        self.exchange(client, request, bounds).await
+        let mut response = self.exchange(client, request, bounds).await?;
+        response.bearer = bearer;
+        Ok(response)
     }
 
     /// Sends a request as it is.

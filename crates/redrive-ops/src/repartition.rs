@@ -28,6 +28,8 @@ mod tasks;
 mod tenants;
 mod unordered;
 
+pub use lists::without_keys;
+
 /// Ends the text of a wait for tasks. Every other wait follows a survey that has succeeded.
 pub const TO_CLOSE: &str = " to close";
 

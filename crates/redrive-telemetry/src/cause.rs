@@ -1,7 +1,8 @@
 //! Describes a kind of failure, in the same words for the log, the command line and the web UI.
 
-use redrive_core::failure::outcome::NO_RESULT;
+use redrive_core::failure::outcome::{NO_RESULT, NO_TOKEN};
 use redrive_core::record::class::Reason;
+use redrive_core::worker::calls::FailureKind;
 
 /// `http-404 (permanent)`, or `no-tax-rate (permanent, HTTP 422)` where the reason does not name
 /// the status.
@@ -63,6 +64,19 @@ pub fn called_url<'a>(
     is_from_handler(reason).then(|| server.unwrap_or(handler_url))
 }
 
+/// The part of a failure's detail that logs and reports may show: why the HTTP client has no
+/// response. Any other detail can quote the record, as a handler's or a decoder's error does, and
+/// stays with that record.
+pub fn shown_detail<'a>(
+    handler_url: Option<&str>,
+    kind: &FailureKind,
+    detail: &'a str,
+) -> Option<&'a str> {
+    let is_from_client = matches!(kind.reason, Reason::Connect | Reason::Cut | Reason::Timeout)
+        || kind.reason == Reason::Named(NO_TOKEN);
+    (is_from_client && kind.status.is_none() && handler_url.is_some()).then_some(detail)
+}
+
 /// Removes the parts of a URL that may hold secrets: credentials, query and fragment.
 pub(super) fn redact_url(url: &str) -> String {
     let url = url.split(['?', '#']).next().unwrap_or_default();
@@ -84,6 +98,29 @@ mod tests {
             |name| Reason::Named(redrive_core::record::class::ReasonName::from_static(name));
         assert!(!is_from_handler(&named("cdc-truncate")));
         assert!(is_from_handler(&named("card-declined")));
+    }
+
+    #[test]
+    fn only_a_detail_of_the_http_client_is_shown() {
+        let is_shown = |url, reason, status| {
+            let class = redrive_core::record::class::Class::Transient;
+            let kind = FailureKind {
+                class,
+                reason,
+                status,
+            };
+            shown_detail(url, &kind, "text").is_some()
+        };
+        let url = Some("http://handler");
+        assert!(is_shown(url, Reason::Connect, None));
+        assert!(is_shown(url, Reason::Named(NO_TOKEN), None));
+        assert!(!is_shown(url, Reason::Http(422), Some(422)));
+        assert!(!is_shown(url, Reason::Named(NO_TOKEN), Some(401)));
+        assert!(!is_shown(url, Reason::DecodeFailed, None));
+        assert!(
+            !is_shown(None, Reason::Timeout, None),
+            "a Rust handler writes its own"
+        );
     }
 
     #[test]

@@ -12,7 +12,6 @@ use crate::guard::GuardSeries;
 use crate::metrics::Metrics;
 use crate::series::{LaneSeries, WorkerSeries};
 use redrive_core::operator::wording::Wording;
-use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Lane, OffsetRange, Partition};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Dropped;
@@ -41,7 +40,6 @@ pub struct Telemetry {
     metrics: Metrics,
     pipeline: String,
     worker: usize,
-    mask: Mask,
     handler_url: Option<String>,
     stale_hint: String,
     lanes: Vec<LaneSeries>,
@@ -79,9 +77,8 @@ impl Telemetry {
             metrics: metrics.clone(),
             pipeline: pipeline.name.clone(),
             worker,
-            mask: pipeline.policy.dead_letters.mask.clone(),
             handler_url: match &pipeline.handler {
-                HandlerSpec::Http(http) => Some(cause::redact_url(&http.url)),
+                HandlerSpec::Http(http) => Some(cause::redact_url(&http.url.to_string())),
                 HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => None,
             },
             stale_hint: stale_log::hint(pipeline),

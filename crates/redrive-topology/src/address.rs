@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use crate::code::Code;
 use crate::kind::Parsed;
+use crate::model::Text;
 use crate::parser::ParseResult;
 use crate::shape::Shape;
 use crate::value::{ResolvedString, StringOrigin};
@@ -137,12 +138,12 @@ pub(crate) const PROXY: Peer = Peer {
 };
 
 /// Validates the URL of a handler.
-pub(crate) fn url(resolved: &ResolvedString<'_>) -> ParseResult<String> {
+pub(crate) fn url(resolved: &ResolvedString<'_>) -> ParseResult<Text> {
     url_of(resolved, &HANDLER)
 }
 
 /// Validates the URL of `peer`. A URL that may contain a password is hidden in diagnostics.
-pub(crate) fn url_of(resolved: &ResolvedString<'_>, peer: &Peer) -> ParseResult<String> {
+pub(crate) fn url_of(resolved: &ResolvedString<'_>, peer: &Peer) -> ParseResult<Text> {
     let text = resolved.text.as_str();
     let rest = ["http://", "https://"]
         .into_iter()
@@ -174,7 +175,7 @@ pub(crate) fn url_of(resolved: &ResolvedString<'_>, peer: &Peer) -> ParseResult<
             "remove the `#` and the text after it",
         )
     } else {
-        return Ok(resolved.text.clone());
+        return Ok(resolved.as_url());
     };
     let (message, hint) = wrong;
     Err(resolved.report(Code::BadUrl, message, hint))

@@ -20,6 +20,7 @@ use redrive_core::record::class::{Class, ReasonName};
 pub(crate) mod accepted;
 mod batch;
 pub(crate) mod consumer;
+mod credentials;
 pub(super) mod http;
 pub(crate) mod routes;
 mod verify;
@@ -89,7 +90,15 @@ pub(crate) fn complete_http(
     policy: &mut Policy,
 ) {
     let section = HTTP.open(&HANDLER.open(pipeline));
-    handler.routes = routes::read(&section, &handler.url, readable);
+    let mut sharing = credentials::Sharing::new(handler);
+    handler.routes = routes::read(&section, &handler.url.plain, readable, &mut sharing);
+    if let Some(spec) = &handler.verify {
+        let table = http::VERIFY.open(&section);
+        if let Some(field) = verify::URL.field(&table) {
+            sharing.add(&table, &field, &spec.url.plain);
+        }
+    }
+    handler.shares_credentials_with = sharing.origins();
     handler.accepted = accepted::read(&section, handler, retry, policy);
 }
 

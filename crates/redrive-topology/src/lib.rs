@@ -39,7 +39,7 @@ mod rename;
 mod request_header;
 mod retry;
 pub mod schema;
-mod secret;
+pub mod secret;
 mod section;
 mod shape;
 pub mod size;

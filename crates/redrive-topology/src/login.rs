@@ -109,7 +109,7 @@ fn oauth2(section: &Section<'_>, has_certificate: bool) -> ParseResult<OAuth2> {
             .read_required(section, "{ env = \"…\" }")
             .map(Some)
     };
-    let parameter = |field: &Field<'_>| Some((field.name.to_owned(), field.text().ok()?));
+    let parameter = |field: &Field<'_>| Some((field.name.to_owned(), field.sent_text().ok()?));
     Ok(OAuth2 {
         client_auth: CLIENT_AUTH.read(section),
         scopes: SCOPES.read(section).unwrap_or_default(),
@@ -121,7 +121,7 @@ fn oauth2(section: &Section<'_>, has_certificate: bool) -> ParseResult<OAuth2> {
     })
 }
 
-fn token_url(field: &Field<'_>) -> ParseResult<String> {
+fn token_url(field: &Field<'_>) -> ParseResult<Text> {
     address::url_of(&field.resolved()?, &address::TOKEN_SERVER)
 }
 
@@ -157,7 +157,7 @@ fn proxy(field: &Field<'_>) -> ParseResult<Option<Proxy>> {
 }
 
 fn proxy_url(field: &Field<'_>) -> ParseResult<String> {
-    let url = address::url_of(&field.resolved()?, &address::PROXY)?;
+    let url = address::url_of(&field.resolved()?, &address::PROXY)?.plain;
     let rest = url.strip_prefix("http://");
     if rest.is_some_and(|rest| !rest.trim_end_matches('/').contains(['/', '?'])) {
         return Ok(url);
@@ -202,7 +202,7 @@ pub(crate) const PROXY: Setting<Option<Proxy>> = key(
 table!(
     const OAUTH2_TABLE: TableKeys = TableKeys::new("oauth2");
 
-    const TOKEN_URL: Key<String> = key(
+    const TOKEN_URL: Key<Text> = key(
         "token-url",
         &Parsed(Shape::Text, token_url),
         "The URL of the token endpoint. Required.",

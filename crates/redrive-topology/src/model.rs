@@ -12,6 +12,7 @@ use redrive_core::config::policy::Policy;
 use redrive_core::record::filter::Filter;
 use redrive_core::record::filter::RecordPart;
 use redrive_core::record::position::{Lane, TierIndex, TopicName};
+use redrive_core::text::url;
 use redrive_core::time::Timestamp;
 
 pub use accepted::{Accepted, BodyField, JobName, JobRule, Poll, PollMeaning, PollUrl};
@@ -122,6 +123,31 @@ pub enum Shown {
     Plain,
     /// Displayed as `***`.
     Masked,
+    /// A URL that is written in the file. Its query is displayed as `***`.
+    WithoutQuery,
+    /// A URL from a variable or a file. Its path and its query are displayed as `***`.
+    HostOnly,
+}
+
+impl Text {
+    /// A URL that is written in the file.
+    pub fn url(url: &str) -> Self {
+        Self {
+            plain: url.to_owned(),
+            shown: Shown::WithoutQuery,
+        }
+    }
+
+    /// The part that is not displayed.
+    pub fn hidden(&self) -> &str {
+        let plain = self.plain.as_str();
+        match self.shown {
+            Shown::Plain => "",
+            Shown::Masked => plain,
+            Shown::WithoutQuery => plain.split_once('?').map_or("", |(_, query)| query),
+            Shown::HostOnly => plain.split_at(url::origin(plain).len()).1,
+        }
+    }
 }
 
 impl fmt::Display for Text {
@@ -129,6 +155,11 @@ impl fmt::Display for Text {
         match self.shown {
             Shown::Plain => f.write_str(&self.plain),
             Shown::Masked => f.write_str("***"),
+            Shown::WithoutQuery => match self.plain.split_once('?') {
+                Some((address, _)) => write!(f, "{address}?***"),
+                None => f.write_str(&self.plain),
+            },
+            Shown::HostOnly => f.write_str(&url::host_only(&self.plain)),
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::code::Code;
 use crate::key::{Key, Setting, key, required, table};
 use crate::kind::{Durations, Parsed, SWITCH, days};
 use crate::login::{self, token};
-use crate::model::{Auth, HttpProtocol, Proxy, SchemaRegistry, Token};
+use crate::model::{Auth, HttpProtocol, Proxy, SchemaRegistry, Text, Token};
 use crate::parser::ParseResult;
 use crate::request_header::{check_once, header};
 use crate::section::{Field, Section};
@@ -38,7 +38,7 @@ pub(super) fn read(top: &Section<'_>) -> ParseResult<Option<SchemaRegistry>> {
 }
 
 /// Each string may be a comma-separated list, as is usual in environment variables.
-fn urls(field: &Field<'_>) -> ParseResult<Vec<String>> {
+fn urls(field: &Field<'_>) -> ParseResult<Vec<Text>> {
     let mut urls = Vec::new();
     for item in field.one_or_more() {
         match item.resolved() {
@@ -53,19 +53,20 @@ fn urls(field: &Field<'_>) -> ParseResult<Vec<String>> {
     urls.into_iter().collect()
 }
 
-fn url(all: &ResolvedString<'_>, text: &str) -> ParseResult<String> {
+fn url(all: &ResolvedString<'_>, text: &str) -> ParseResult<Text> {
     let resolved = ResolvedString {
         text: text.trim().to_owned(),
         ..all.clone()
     };
-    let url = address::url_of(&resolved, &address::REGISTRY)?;
-    if url.contains('?') {
+    let mut url = address::url_of(&resolved, &address::REGISTRY)?;
+    if url.plain.contains('?') {
         all.parser.hide(&resolved.at);
         let message = "a registry URL must not have a query";
         let hint = "remove the `?` and the text after it";
         return Err(resolved.report(Code::BadUrl, message, hint));
     }
-    Ok(url.trim_end_matches('/').to_owned())
+    url.plain.truncate(url.plain.trim_end_matches('/').len());
+    Ok(url)
 }
 
 fn auth(field: &Field<'_>) -> ParseResult<Auth> {
@@ -103,7 +104,7 @@ pub(crate) const REGISTRY: Key = key(
 table!(
     const REGISTRY_TABLE: TableKeys = TableKeys::new("schema-registry");
 
-    const URLS: Key<Vec<String>> = required(
+    const URLS: Key<Vec<Text>> = required(
         "urls",
         &Parsed(Shape::OneOrMore(&Shape::Text), urls),
         "Base URLs; one string may hold several, separated by commas. redrive tries all, starting with the last one that responded. For Apicurio, end the URL with `/apis/ccompat/v7`.",

@@ -23,7 +23,7 @@ pub(crate) fn header(field: &Field<'_>, protocol: HttpProtocol) -> ParseResult<(
     } else {
         check_name(field.parser, &field.key_at, field.name)
     };
-    let value = field.text()?;
+    let value = field.sent_text()?;
     name?;
     check_value(field, &value)?;
     Ok((field.name.to_owned(), value))

@@ -1,5 +1,9 @@
-//! Recognises the names of secrets. Their values are masked and must not be written in the topology
-//! file.
+//! Recognises the names of secrets, and reads their values. These are masked and must not be written
+//! in the topology file.
+
+use std::path::Path;
+
+use crate::text_file::{self, TextError};
 
 /// Substrings that mark a name as secret.
 const SECRET: [&str; 9] = [
@@ -34,6 +38,17 @@ const SECRET_PROPERTIES: [&str; 3] = [
     "sasl.jaas.config",
     "basic.auth.user.info",
 ];
+
+/// The secret in the text of a variable or a file. `echo` and editors add line breaks and a byte
+/// order mark. Spaces may be part of a password.
+pub fn trim(text: &str) -> &str {
+    text.trim_matches(['\u{feff}', '\r', '\n'])
+}
+
+/// The secret that a file holds now.
+pub fn read(path: &Path) -> Result<String, TextError> {
+    text_file::read_named(path).map(|text| trim(&text).to_owned())
+}
 
 /// Whether the value under this name is a secret.
 pub(crate) fn holds_secret(name: &str) -> bool {

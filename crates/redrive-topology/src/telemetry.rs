@@ -35,9 +35,11 @@ pub(super) fn tracing(top: &Section<'_>) -> ParseResult<Option<Tracing>> {
     if endpoint.text.is_empty() {
         return Ok(None);
     }
-    let url = address::url_of(&endpoint, &address::COLLECTOR)?;
-    let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
-    let url = format!(
+    let mut url = address::url_of(&endpoint, &address::COLLECTOR)?;
+    let (base, query) = url
+        .plain
+        .split_at(url.plain.find('?').unwrap_or(url.plain.len()));
+    url.plain = format!(
         "{}{TRACES}{query}",
         base.trim_end_matches('/').trim_end_matches(TRACES)
     );

@@ -10,7 +10,7 @@ use crate::code::Code;
 use crate::key::{Key, key, table};
 use crate::model::{Shown, Text};
 use crate::parser::{ByteRange, ParseResult, Parser, Reported};
-use crate::secret::holds_secret;
+use crate::secret::{self, holds_secret};
 use crate::section::Field;
 use crate::shape::{Shape, TableKeys};
 use crate::suggest::nearest;
@@ -27,6 +27,18 @@ pub(crate) struct ResolvedString<'a> {
 }
 
 impl ResolvedString<'_> {
+    /// The text as a URL. One that is kept out of the file may be a secret.
+    pub(crate) fn as_url(&self) -> Text {
+        let shown = match self.from {
+            StringOrigin::Literal | StringOrigin::Default(_) => Shown::WithoutQuery,
+            StringOrigin::Variable(_) | StringOrigin::File(_) => Shown::HostOnly,
+        };
+        Text {
+            plain: self.text.clone(),
+            shown,
+        }
+    }
+
     pub(crate) fn report(
         &self,
         code: Code,
@@ -50,11 +62,15 @@ pub(crate) enum StringOrigin {
     File(PathBuf),
 }
 
-/// Formats the value for messages. The contents of a file are not shown.
+/// Formats the value for messages. The contents of a file are not shown, and of a URL in a variable
+/// only the host.
 impl fmt::Display for ResolvedString<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.from {
             StringOrigin::Literal | StringOrigin::Default(_) => write!(f, "`{}`", self.text),
+            StringOrigin::Variable(name) if self.text.contains("://") => {
+                write!(f, "`{}` (environment variable `{name}`)", self.as_url())
+            }
             StringOrigin::Variable(name) => {
                 write!(f, "`{}` (environment variable `{name}`)", self.text)
             }
@@ -231,13 +247,23 @@ impl<'a> Field<'a> {
 
     /// Resolves the string of a user-defined key, and masks it if the key's name suggests a secret.
     pub(crate) fn text(&self) -> ParseResult<Text> {
-        let secret = holds_secret(self.name);
-        if secret && !self.is_reference() {
+        let is_secret = holds_secret(self.name);
+        if is_secret && !self.is_reference() {
             // Hide the value even if it has the wrong type.
             self.parser.hide(&self.at);
         }
-        let resolved = self.resolved()?;
-        if !secret {
+        let mut resolved = self.resolved()?;
+        if self.is_reference() {
+            resolved.text = secret::trim(&resolved.text).to_owned();
+        }
+        if !is_secret
+            && self.is_reference()
+            && resolved.text.starts_with("http")
+            && resolved.text.contains("://")
+        {
+            return Ok(resolved.as_url());
+        }
+        if !is_secret {
             return Ok(Text {
                 plain: resolved.text,
                 shown: Shown::Plain,
@@ -266,6 +292,16 @@ impl<'a> Field<'a> {
             plain: resolved.text,
             shown: Shown::Masked,
         })
+    }
+
+    /// Like [`Field::text`], for a header or a parameter. These carry secrets under any name, so the
+    /// value of every reference is masked.
+    pub(crate) fn sent_text(&self) -> ParseResult<Text> {
+        let mut text = self.text()?;
+        if self.is_reference() {
+            text.shown = Shown::Masked;
+        }
+        Ok(text)
     }
 
     /// Parses an integer within `bounds`.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::cli::check::failure::{describe_rule, rule_place};
 use crate::cli::check::lines::Lines;
-use crate::cli::check::{OutputFormat, format_all_units, redact_query};
+use crate::cli::check::{OutputFormat, format_all_units};
 use crate::cli::try_record::simulation::FixedResults;
 pub(super) use question::ExplainQuery;
 use question::ExplainedCall;
@@ -85,7 +85,7 @@ fn notes(pipeline: &Pipeline, question: &ExplainQuery) -> Vec<(&'static str, Str
         if let Cause::Status { status, .. } = &failure.cause
             && route.success_statuses.contains(status)
         {
-            let url = redact_query(&route.url);
+            let url = &route.url;
             let note = format!("for {} {url} this is a success", route.method);
             notes.push(("route", note));
         }

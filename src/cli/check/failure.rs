@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 use crate::cli::check::lines::Lines;
-use crate::cli::check::{handler, redact_query, unwrap};
+use crate::cli::check::{handler, unwrap};
 use redrive_core::config::limits::{BreakerPolicy, BreakerRule, ByShare, Fraction, Limits};
 use redrive_core::config::options::{BreakerCounts, CommitOrder};
 use redrive_core::config::policy::{OrderKey, OrderMode, Policy, UnknownOutcome};
@@ -161,7 +161,7 @@ pub(super) fn to_json(pipeline: &Pipeline) -> Value {
         "code": code(pipeline),
         "unknown": unknown(policy),
         "verify": pipeline.handler.verify().map(|verify| json!({
-            "url": redact_query(&verify.url),
+            "url": verify.url.to_string(),
             "method": verify.method.as_str(),
             "timeout": format_duration(verify.timeout),
             "applied": verify.applied,
@@ -248,7 +248,7 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if http.is_some_and(|http| has_placeholder(&http.url)) {
+    if http.is_some_and(|http| has_placeholder(&http.url.plain)) {
         warnings.push(
             "the handler's `url` is sent as it is written, because placeholders such as `{key}` work only in `routes`: \
              move its path to `routes = [{ url = \"/users/{key}\" }]`"
@@ -307,7 +307,7 @@ fn describe_verify(verify: &Verify) -> String {
     format!(
         "{} {}, timeout {}; applied {:?}, not-applied {:?}, pending {:?}",
         verify.method.as_str(),
-        redact_query(&verify.url),
+        verify.url,
         format_duration(verify.timeout),
         verify.applied,
         verify.not_applied,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::redact_query;
 use crate::cli::check::lines::Lines;
 use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::policy::Policy;
@@ -39,7 +38,7 @@ pub(super) fn to_json(pipeline: &Pipeline) -> [(&'static str, Value); 5] {
         json!({
             "when": route.when.as_ref().map(ToString::to_string),
             "method": route.method,
-            "url": redact_query(&route.url),
+            "url": route.url.to_string(),
             "success_statuses": route.success_statuses,
         })
     });
@@ -113,7 +112,7 @@ fn order_warning(policy: &Policy, routes: &[Route]) -> Option<String> {
 }
 
 fn describe_route(route: &Route) -> String {
-    let mut text = format!("{} {}", route.method, redact_query(&route.url));
+    let mut text = format!("{} {}", route.method, route.url);
     text += &route.when.as_ref().map_or_else(
         || " for all other records".to_owned(),
         |when| format!(" if {when}"),
@@ -139,7 +138,7 @@ fn logins(http: &HttpHandler) -> Vec<String> {
         logins.push(format!("client certificate {}", files.cert_file.display()));
     }
     if let Some(client) = &http.login.oauth2 {
-        let url = redact_query(&client.token_url);
+        let url = &client.token_url;
         logins.push(format!("OAuth 2.0 client {} at {url}", client.client_id));
     }
     if !http.signing_secrets.is_empty() {

@@ -31,7 +31,7 @@ pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagn
 }
 
 pub(super) fn describe_registry(registry: &SchemaRegistry) -> String {
-    let urls = registry.urls.join(", ");
+    let urls = Vec::from_iter(registry.urls.iter().map(ToString::to_string)).join(", ");
     let after = time::format_duration(registry.unknown_after);
     format!("schemas from {urls}; waits up to {after} for an unknown schema\n")
 }

@@ -30,7 +30,7 @@ impl Handler {
     /// Starts `command`, unless it is empty. Its output goes to stderr.
     pub(super) fn start(command: &[OsString], pipeline: &Pipeline) -> Result<Self, InvalidInput> {
         let addresses = match &pipeline.handler {
-            HandlerSpec::Http(http) => loopback_addresses(&http.url),
+            HandlerSpec::Http(http) => loopback_addresses(&http.url.plain),
             HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => Vec::new(),
         };
         let mut handler = Self {

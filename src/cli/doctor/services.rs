@@ -70,12 +70,9 @@ pub(super) async fn handler(pipeline: &Pipeline) -> Vec<Finding> {
     if let Err(error) = build_with(pipeline, &Handlers::new(), &DataWarnings::default(), None) {
         return invalid(error.to_string());
     }
-    let urls = [&spec.url]
-        .into_iter()
-        .chain(spec.verify.as_ref().map(|verify| &verify.url))
-        .chain(spec.routes.iter().map(|route| &route.url));
-    let mut urls = match urls
-        .map(|url| Url::parse(url))
+    let mut urls = match spec
+        .urls()
+        .map(|url| Url::parse(&url.plain))
         .collect::<Result<Vec<_>, _>>()
     {
         Ok(urls) => urls,

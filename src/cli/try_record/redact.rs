@@ -12,7 +12,7 @@ use redrive_core::record::mask::MASKED;
 use redrive_core::record::{HeaderName, Record};
 use redrive_core::redact::{BytesView, Redacted, Redactor};
 use redrive_handler::http::recording::{BodyFormat, percent_decoded};
-use redrive_topology::model::Pipeline;
+use redrive_topology::model::{HttpHandler, Pipeline, Shown, Text};
 
 /// Response headers that describe the response and are shown even if values are hidden.
 const RESPONSE_METADATA: [&str; 6] = [
@@ -29,7 +29,8 @@ pub(super) struct CallRedactor<'a> {
     redactor: Redactor,
     record: &'a Record,
     /// The path segments that the topology spells out, if the others must be hidden. A route fills
-    /// them with the record's headers and fields, and so may the location of a job.
+    /// them with the record's headers and fields, and so may the location of a job. A URL from a
+    /// variable or a file may have a secret there.
     fixed_segments: Option<Vec<&'a str>>,
     has_jobs: bool,
 }
@@ -46,13 +47,24 @@ impl<'a> CallRedactor<'a> {
             .flat_map(|exchange| exchange.headers.values())
             .filter(|value| value.is_sensitive())
             .map(HeaderValue::as_bytes);
-        let url = pipeline.handler.http().map(|http| &http.url);
         let routes = pipeline.handler.routes();
-        let urls = || url.into_iter().chain(routes.iter().map(|route| &route.url));
-        let query = urls().filter_map(|url| Some(url.split_once('?')?.1.as_bytes()));
+        let urls = || {
+            pipeline
+                .handler
+                .http()
+                .into_iter()
+                .flat_map(HttpHandler::urls)
+        };
+        let query = urls().filter_map(|url| Some(url.plain.split_once('?')?.1.as_bytes()));
         let has_jobs = pipeline.policy.jobs.is_some();
-        let fixed_segments = (redactor.hides_values() && (has_jobs || !routes.is_empty()))
-            .then(|| urls().flat_map(|url| url.split(['/', '?'])).collect());
+        let is_written = |url: &&Text| url.shown != Shown::HostOnly;
+        let has_secret_path = urls().any(|url| !is_written(&url) && url.hidden().len() > 1);
+        let hides_record = redactor.hides_values() && (has_jobs || !routes.is_empty());
+        let fixed_segments = (has_secret_path || hides_record).then(|| {
+            let written = urls().filter(is_written);
+            let segments = written.flat_map(|url| url.plain.split(['/', '?']));
+            segments.chain([""]).collect()
+        });
         Self {
             redactor: redactor.with_credentials(sensitive.chain(query)),
             record,

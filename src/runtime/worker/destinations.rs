@@ -14,7 +14,7 @@ pub(super) fn routing(pipeline: &Pipeline, mut codec: Codec) -> Option<(usize, R
     let mut servers = Vec::new();
     let mut rules = Vec::new();
     for (when, url) in routes.chain([(None, &http.url)]) {
-        let server = server_of(url);
+        let server = server_of(&url.plain);
         let known = servers.iter().position(|other| *other == server);
         let is_last = when.is_none();
         rules.push((when, known.unwrap_or(servers.len())));

@@ -248,9 +248,15 @@ fn lead(
     match outcome {
         RepartitionOutcome::Done => Ok(Some(Box::new(report))),
         RepartitionOutcome::Cancelled | RepartitionOutcome::WouldChange => Ok(None),
-        RepartitionOutcome::Refused => Err(Obstacle::NeedsOperator(one_line(
-            &report.refusals.join("; "),
-        ))),
+        RepartitionOutcome::Refused => {
+            let refusals = report
+                .refusals
+                .iter()
+                .map(|refusal| repartition::without_keys(refusal));
+            Err(Obstacle::NeedsOperator(one_line(
+                &Vec::from_iter(refusals).join("; "),
+            )))
+        }
     }
 }
 

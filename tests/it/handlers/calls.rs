@@ -229,7 +229,7 @@ fn headers_that_frame_the_request_or_are_redrives_own_are_refused() {
 
 #[test]
 fn urls_that_cannot_be_called_are_refused() {
-    for url in ["", "orders:8080", "ftp://localhost/", "/pay", "http://"] {
+    for url in ["", "orders:8080", "ftp://localhost/", "http://"] {
         let text = refused(http(url));
         assert!(
             text.starts_with(&format!("handler url `{url}` cannot be called: ")),

@@ -144,7 +144,7 @@ async fn the_doctor_probe_fails_without_a_certificate_that_the_server_accepts() 
             }),
             ..ClientLogin::default()
         };
-        let result = probe(&spec, &spec.url.parse().unwrap(), spec.timeout).await;
+        let result = probe(&spec, &spec.url.plain.parse().unwrap(), spec.timeout).await;
         assert_eq!(result.is_ok(), problem.is_none(), "{name:?}: {result:?}");
         if let (Err(error), Some(problem)) = (result, problem) {
             assert!(error.to_string().contains(problem), "{error}");

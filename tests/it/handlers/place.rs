@@ -21,7 +21,7 @@ use redrive_handler::{AnyHandler, BuildHandlerError, Handlers, build_with};
 use redrive_topology::environment::Process;
 use redrive_topology::model::{
     Cleanup, CloudEvents, HandlerSpec, HttpHandler, HttpProtocol, Membership, OutputHeaders,
-    OwnTopic, Pipeline, Start, TopicSettings, Topology, Workers,
+    OwnTopic, Pipeline, Start, Text, TopicSettings, Topology, Workers,
 };
 
 /// Longer than any test takes, so that a test that waits for it fails.
@@ -111,7 +111,7 @@ fn policy() -> Policy {
 pub(crate) fn http(url: &str) -> HttpHandler {
     HttpHandler {
         protocol: HttpProtocol::Http1,
-        url: url.into(),
+        url: Text::url(url),
         timeout: LONG,
         concurrency: 64,
         headers: Vec::new(),
@@ -131,6 +131,7 @@ pub(crate) fn http(url: &str) -> HttpHandler {
         body_part: None,
         login: Default::default(),
         signing_secrets: Vec::new(),
+        shares_credentials_with: Vec::new(),
     }
 }
 

@@ -63,7 +63,7 @@ impl TokenEndpoint {
         login: &ClientLogin,
         ca_file: Option<&Path>,
     ) -> Result<Self, String> {
-        let url = TokenUrl::new(spec.token_url.clone()).map_err(|error| error.to_string())?;
+        let url = TokenUrl::new(spec.token_url.plain.clone()).map_err(|error| error.to_string())?;
         let trust = Trust::for_scheme(url.url().scheme(), ca_file);
         let http = http_client_builder(trust, login)?.timeout(TIMEOUT).build();
         Ok(Self {
@@ -129,6 +129,10 @@ impl TokenEndpoint {
             }
         }
         transport.secrets.extend(query_secrets(self.url.url()));
+        let path = self.url.url().path();
+        if spec.token_url.shown == Shown::HostOnly && path != "/" {
+            transport.secrets.push(path.to_owned());
+        }
         let response = match request.request_async(&transport).await {
             Ok(response) => response,
             Err(RequestTokenError::Request(error)) => return Err(error),

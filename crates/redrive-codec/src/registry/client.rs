@@ -50,7 +50,7 @@ impl RegistryClient {
     pub(super) fn new(settings: &SchemaRegistry) -> Result<Self, String> {
         let login = Login::new(settings)?;
         let endpoints = settings.urls.iter().map(|url| {
-            let trust = if url.starts_with("http:") {
+            let trust = if url.plain.starts_with("http:") {
                 Trust::Nobody
             } else {
                 Trust::System(settings.ca_file.as_deref())

@@ -17,6 +17,7 @@ use schema_registry_converter::schema_registry_common::{RawRegisteredSchema, SrC
 use super::client::FetchError;
 use super::login::{Login, LoginError};
 use super::response::{ResponseCheck, incomplete};
+use redrive_topology::model::Text;
 
 tokio::task_local! {
     /// The extra query parameter of the current call. The library passes nothing else from a call to its middleware.
@@ -24,20 +25,22 @@ tokio::task_local! {
 }
 
 pub(super) struct Endpoint {
+    /// As messages show it.
     url: String,
     settings: SrSettings,
 }
 
 impl Endpoint {
     pub(super) fn new(
-        url: &str,
+        url: &Text,
         http: ClientBuilder,
         login: Login,
         timeout: Duration,
     ) -> Result<Self, String> {
-        let url = url.to_owned();
+        let base = url.plain.clone();
+        let url = url.to_string();
         // The first middleware is the outermost. `Login` must see a 401 before it becomes an error.
-        let settings = SrSettings::new_builder(url.clone())
+        let settings = SrSettings::new_builder(base)
             .set_timeout(timeout)
             .with_middleware(ExtraParameter)
             .with_middleware(ResponseCheck { url: url.clone() })

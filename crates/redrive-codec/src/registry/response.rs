@@ -29,7 +29,7 @@ const USED_FIELDS: [&str; 5] = ["id", "subject", "schemaType", "schema", "refere
 /// Fails with a [`FetchError`] unless the response is a success within the size limit. The library reads bodies of
 /// any size, and its errors have the status only as text.
 pub(super) struct ResponseCheck {
-    /// The registry's base URL.
+    /// The registry's base URL, as messages show it.
     pub(super) url: String,
 }
 

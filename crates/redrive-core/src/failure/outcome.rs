@@ -277,6 +277,9 @@ pub const UNROUTABLE: Cause =
 /// The response to a batch has no usable result for the record.
 pub const NO_RESULT: ReasonName = ReasonName::from_static("no-result");
 
+/// The reason in the log while calls wait for a token.
+pub const NO_TOKEN: ReasonName = ReasonName::from_static("no-token");
+
 /// The handler wrote to an output that the topology does not have.
 pub const NO_OUTPUT: ReasonName = ReasonName::from_static("no-such-output");
 

@@ -8,9 +8,9 @@ use redrive_core::failure::classify::{
     Classified, classify, classify_undecodable, classify_unverified,
 };
 use redrive_core::failure::outcome::{
-    Cause, Failure, NO_OUTPUT, Outcome, Output, OutputName, VerifyResult,
+    Cause, Failure, NO_OUTPUT, NO_TOKEN, Outcome, Output, OutputName, VerifyResult,
 };
-use redrive_core::record::class::{Class, Reason, ReasonName, Verdict};
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Lane;
 use redrive_core::retry::{self, Step};
@@ -39,9 +39,6 @@ const SCHEMA_WAIT: Duration = Duration::from_millis(500);
 
 /// The wait of a record that cannot connect and has no tier to wait in.
 const CONNECTION_WAIT: Duration = Duration::from_secs(1);
-
-/// The reason in the log while calls wait for a token.
-const NO_TOKEN: ReasonName = ReasonName::from_static("no-token");
 
 /// What a delivery does after a call.
 pub(super) enum AfterCall {

@@ -78,6 +78,7 @@ pub fn read_batch_response(pipeline: &Pipeline, body: &[u8], ids: &[&str]) -> Ve
         status: StatusCode::OK,
         headers: HeaderMap::new(),
         body: ResponseBody::Whole(Bytes::copy_from_slice(body)),
+        bearer: None,
     };
     let ids: Vec<_> = ids.iter().copied().map(str::to_owned).collect();
     let deliveries = vec![Delivery::builder().build(); ids.len()];
@@ -156,7 +157,7 @@ impl ResponseReader {
                 "the `status` of its result is not a number from 200 to 599".to_owned(),
             );
         };
-        let response = || as_response(status, text, &batch_response.headers);
+        let response = || as_response(status, text, batch_response);
         if !status.is_success() {
             return Outcome::Failed(self.failure(&response()));
         }
@@ -202,9 +203,9 @@ fn results(batch_response: &FullResponse) -> Result<Vec<&RawValue>, String> {
 }
 
 /// The response that a single call would have had, so that the same rules apply.
-fn as_response(status: StatusCode, result: &RawValue, shared: &HeaderMap) -> FullResponse {
+fn as_response(status: StatusCode, result: &RawValue, batch: &FullResponse) -> FullResponse {
     let fields: Value = serde_json::from_str(result.get()).unwrap_or_default();
-    let mut headers = shared.clone();
+    let mut headers = batch.headers.clone();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     for (header, names) in [
         (RETRY_AFTER, ["retry-after", "retry_after"].as_slice()),
@@ -226,6 +227,7 @@ fn as_response(status: StatusCode, result: &RawValue, shared: &HeaderMap) -> Ful
         status,
         headers,
         body: ResponseBody::Whole(Bytes::copy_from_slice(result.get().as_bytes())),
+        bearer: batch.bearer.clone(),
     }
 }
 

@@ -13,6 +13,7 @@ use url::Url;
 
 use crate::BuildHandlerError;
 use crate::http::connection::Connector;
+use crate::http::credentials;
 use crate::http::http1::Http1;
 use crate::http::http2::Http2;
 use crate::http::proxy::ProxyHop;
@@ -45,7 +46,7 @@ pub(super) fn new(
     let connector = connector(
         url,
         spec.ca_file.as_deref(),
-        &spec.login,
+        &credentials::login_for(spec, url),
         spec.protocol,
         timeout / 2,
     )?;

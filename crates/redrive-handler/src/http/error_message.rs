@@ -1,8 +1,9 @@
-//! Extracts the error message from a failure response. The rest of a body may echo the record, and belongs in no log.
+//! Extracts the error message from a failure response. The rest of a body may echo the record.
 
 use hyper::header::{CONTENT_TYPE, LOCATION};
 use serde_json::Value;
 
+use crate::http::credentials::SentSecrets;
 use crate::http::payload_headers::{is_json, media_type};
 use crate::http::response_body::FullResponse;
 use redrive_core::text::invisible::without_bom;
@@ -25,7 +26,11 @@ const MESSAGE_FIELDS: [&str; 7] = [
 ];
 
 /// The error message of a non-2xx response, if it has one.
-pub(super) fn of(response: &FullResponse) -> Option<String> {
+pub(super) fn of(response: &FullResponse, secrets: &SentSecrets) -> Option<String> {
+    one_line(&secrets.mask(whole(response)?, response.bearer.as_ref()))
+}
+
+fn whole(response: &FullResponse) -> Option<String> {
     let header = |name| {
         response
             .headers
@@ -37,19 +42,19 @@ pub(super) fn of(response: &FullResponse) -> Option<String> {
     {
         // Credentials and the query may hold secrets.
         let target = location.split(['?', '#']).next()?.rsplit('@').next()?;
-        return one_line(&format!(
+        return Some(format!(
             "redirects are not followed; set `url` to the final address, {target}"
         ));
     }
     let content_type = header(CONTENT_TYPE)?;
     if media_type(content_type).eq_ignore_ascii_case("text/plain") {
-        return one_line(&String::from_utf8_lossy(response.bytes()));
+        return Some(String::from_utf8_lossy(response.bytes()).into_owned());
     }
     if !is_json(content_type) {
         return None;
     }
     let document: Value = serde_json::from_slice(without_bom(response.bytes())).ok()?;
-    one_line(&message(document.is_object().then_some(&document)?)?)
+    message(document.is_object().then_some(&document)?)
 }
 
 /// Truncates text and puts it on one line. `None` if it is empty.

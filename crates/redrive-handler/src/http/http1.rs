@@ -200,6 +200,7 @@ impl Http1 {
                     status,
                     headers: HeaderMap::new(),
                     body: ResponseBody::Whole(Bytes::new()),
+                    bearer: None,
                 })
             }
             (full_response, _) => full_response,

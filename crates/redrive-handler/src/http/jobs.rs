@@ -107,6 +107,17 @@ impl Jobs {
         let found = self
             .locator
             .find((&response, &url), &delivery.envelope, max_size);
+        let found = found.and_then(|job| {
+            if http
+                .recipients
+                .is_escalation(&url.to_string(), job.as_str())
+            {
+                return Err(
+                    "a job on a server that has credentials which it does not share".to_owned(),
+                );
+            }
+            Ok(job)
+        });
         let location = found.unwrap_or_else(|why| {
             let hint = "set `accepted.poll` to the part of the response that names the job; then end these jobs with `redrive pending cancel`";
             warn_of_location(http, &format!("the handler returned {why}"), hint);
@@ -176,6 +187,16 @@ impl Jobs {
                     JobStatus::NotFound(http.reader.failure(&response))
                 }
                 PollMeaning::SeeOther => match redirected(&response, &url) {
+                    Ok(next)
+                        if http
+                            .recipients
+                            .is_escalation(url.as_str(), &request_url(&next)) =>
+                    {
+                        no_answer(
+                            JOB_LOCATION,
+                            "another server redirects to the handler".to_owned(),
+                        )
+                    }
                     Ok(next) => {
                         url = next;
                         continue;

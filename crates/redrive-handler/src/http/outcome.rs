@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use hyper::StatusCode;
 use hyper::header::HeaderName;
 
+use crate::http::credentials::SentSecrets;
 use crate::http::outputs::{self, OutputFormat};
 use crate::http::request::TOMBSTONE;
 use crate::http::response_body::{FullResponse, ResponseBody};
@@ -30,6 +31,7 @@ const UNREADABLE_CODE: ReasonName = ReasonName::from_static("unreadable-code");
 #[derive(Debug)]
 pub(super) struct ResponseReader {
     pub(super) rules: Vec<Rule>,
+    pub(super) secrets: SentSecrets,
     code: Option<Pointer>,
     max_response_size: usize,
     /// The headers that rules name.
@@ -74,6 +76,11 @@ impl ResponseReader {
             .fold(InspectionDepth::Nothing, Ord::max);
         Self {
             rules: rules.clone(),
+            secrets: pipeline
+                .handler
+                .http()
+                .map(SentSecrets::new)
+                .unwrap_or_default(),
             code,
             max_response_size,
             named,
@@ -185,7 +192,7 @@ impl ResponseReader {
         }
         // The body of a 2xx response is a result, not an error message.
         if !status.is_success()
-            && let Some(text) = error_message::of(response)
+            && let Some(text) = error_message::of(response, &self.secrets)
         {
             detail = format!("{detail}: {text}");
         }

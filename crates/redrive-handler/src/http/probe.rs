@@ -16,7 +16,7 @@ use tower::ServiceExt;
 use url::Url;
 
 use crate::http::connection::{Connector, Stream};
-use crate::http::{client, format_error_chain};
+use crate::http::{client, credentials, format_error_chain};
 use redrive_topology::model::HttpHandler;
 
 /// The server accepted the connection.
@@ -44,7 +44,7 @@ pub async fn probe(
     url: &Url,
     timeout: Duration,
 ) -> Result<Accepted, ProbeError> {
-    let login = &spec.login;
+    let login = &credentials::login_for(spec, url);
     let origin = url.origin().ascii_serialization().parse::<Uri>();
     let origin = origin.map_err(|error| ProbeError::Connection(error.to_string()))?;
     let (mut tls, hop) = client::transport(url, spec.ca_file.as_deref(), login, spec.protocol)

@@ -125,7 +125,7 @@ impl RequestTemplate {
             .sources
             .is_none()
             .then(|| type_of(&pipeline.source));
-        let (url, uri) = url(&spec.url)?;
+        let (url, uri) = url(&spec.url.plain)?;
         let mut template = Self {
             url,
             uri,

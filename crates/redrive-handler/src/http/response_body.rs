@@ -6,7 +6,7 @@ use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap};
+use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Response, StatusCode, Version};
 use tokio::time::timeout_at;
 use tower::BoxError;
@@ -21,6 +21,8 @@ pub(super) struct FullResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: ResponseBody,
+    /// The token of its request, which it may quote.
+    pub(super) bearer: Option<HeaderValue>,
 }
 
 #[derive(Clone)]
@@ -52,6 +54,7 @@ impl FullResponse {
             status: head.status,
             headers: head.headers,
             body,
+            bearer: None,
         })
     }
 

@@ -37,7 +37,7 @@ impl Routes {
         let mut clients: Vec<(Origin, _)> = vec![(default.0.origin(), Arc::clone(default.1))];
         let endpoint = |spec: &Route| {
             let invalid = |why: &str, hint| BuildHandlerError::Url {
-                url: spec.url.split('?').next().unwrap_or_default().to_owned(),
+                url: spec.url.to_string(),
                 why: why.to_owned(),
                 hint,
             };
@@ -85,7 +85,7 @@ impl Endpoint {
         let envelope = &delivery.envelope;
         let view = view(delivery);
         let unroutable = |why: String| {
-            let url = self.spec.url.split('?').next().unwrap_or_default();
+            let url = &self.spec.url;
             let detail = format!("cannot fill the URL of `{} {url}`: {why}", self.method);
             Outcome::Failed(Failure::new(UNROUTABLE, detail))
         };

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::BuildHandlerError;
 use redrive_auth::{AccessTokens, CallId, Rejection};
 use redrive_topology::model::{HttpHandler, Token};
-use redrive_topology::text_file;
+use redrive_topology::secret;
 
 /// A file on a network volume may block.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -111,7 +111,7 @@ impl BearerToken {
 }
 
 fn read(path: &Path) -> Result<HeaderValue, String> {
-    let text = text_file::read_named(path).map_err(|error| error.to_string())?;
+    let text = secret::read(path).map_err(|error| error.to_string())?;
     bearer(&text).map_err(str::to_owned)
 }
 

@@ -26,7 +26,7 @@ pub(super) struct Verifier {
 
 impl Verifier {
     pub(super) fn new(handler: &HttpHandler, spec: &Verify) -> Result<Self, BuildHandlerError> {
-        let url = OperationUrl::new(&spec.url)?;
+        let url = OperationUrl::new(&spec.url.plain)?;
         Ok(Self {
             client: client::new(handler, url.server(), spec.timeout)?,
             spec: spec.clone(),

@@ -577,9 +577,9 @@ fn masked(detail: String, kafka: &Kafka) -> String {
     kafka
         .properties
         .values()
-        .filter(|text| text.shown == Shown::Masked && !text.plain.is_empty())
+        .filter(|text| text.shown != Shown::Plain && !text.plain.is_empty())
         .fold(detail, |detail, secret| {
-            detail.replace(&secret.plain, "***")
+            detail.replace(&secret.plain, &secret.to_string())
         })
 }
 

@@ -122,11 +122,18 @@ impl Entries {
             .filter_map(|position| position.as_ref().err());
         // Without its position, a lane would silently start at the wrong offset. Without its
         // version, a key would accept any record.
-        if let Some(bad) = positions.next().or(self.keys.unreadable()) {
-            let bad = Redactor::without_record(mask, Redaction::Masked)
-                .quoting_key(&bad.to_string(), bad.quoted_key());
+        // This text is logged, so it does not name the key of a record.
+        let of_lane = positions
+            .next()
+            .map(|bad| (bad, Redactor::without_record(mask, Redaction::Masked)));
+        let of_record = self
+            .keys
+            .unreadable()
+            .map(|bad| (bad, Redactor::for_names(true, Redaction::Masked)));
+        if let Some((bad, redactor)) = of_lane.or(of_record) {
+            let bad = redactor.quoting_key(&bad.to_string(), bad.quoted_key());
             return Some(format!(
-                "{bad}; a newer redrive may have written it: run that version, or rewrite the entry for this key"
+                "{bad}; a newer redrive may have written it: run that version, or rewrite the entry, which `redrive versions verify` names"
             ));
         }
         if !self.rest.deferrals.is_readable() {

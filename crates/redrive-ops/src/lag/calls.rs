@@ -159,13 +159,19 @@ pub(super) fn summarise(
     age: u64,
     url: Option<&str>,
 ) -> FailureSummary {
+    let shown = match cause::shown_detail(url, kind, detail) {
+        Some(detail) => detail,
+        // An incident tells polls from calls by this prefix.
+        None if detail.starts_with("poll: ") => "poll: `redrive pending ls` shows the response",
+        None => "",
+    };
     FailureSummary {
         class: kind.class.as_str().to_owned(),
         reason: kind.reason.to_string(),
         status: kind.status,
         count,
         age,
-        detail: detail.chars().take(MAX_DETAIL_CHARS).collect(),
+        detail: shown.chars().take(MAX_DETAIL_CHARS).collect(),
         url: cause::called_url(url, &kind.reason, server).map(str::to_owned),
     }
 }

@@ -17,7 +17,15 @@ pub(super) fn list_counts(
     (!places.is_empty()).then(|| places.join(", "))
 }
 
-/// The first keys, with the masks applied.
+/// Starts the last line of a refusal that names keys.
+const KEYS: &str = "\nkeys: ";
+
+/// A refusal as it may be logged.
+pub fn without_keys(refusal: &str) -> &str {
+    refusal.split_once(KEYS).map_or(refusal, |(text, _)| text)
+}
+
+/// The last line of a refusal: the first keys, with the masks applied.
 pub(super) fn list_keys<K: AsRef<[u8]>>(keys: &[K], policy: &Policy) -> String {
     let redactor = Redactor::without_record(&policy.dead_letters.mask, Redaction::Masked);
     let shown = |key: &K| {
@@ -28,7 +36,22 @@ pub(super) fn list_keys<K: AsRef<[u8]>>(keys: &[K], policy: &Policy) -> String {
     };
     let listed = Vec::from_iter(keys.iter().take(LISTED_KEYS).map(shown)).join(", ");
     match keys.len().saturating_sub(LISTED_KEYS) {
-        0 => listed,
-        more => format!("{listed} and {more} more"),
+        0 => format!("{KEYS}{listed}"),
+        more => format!("{KEYS}{listed} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_logged_refusal_has_no_keys() {
+        let refusal = format!(
+            "refused\nhint: wait{}",
+            list_keys(&["ada"], &Policy::default())
+        );
+        assert!(refusal.contains("`ada`"), "{refusal}");
+        assert_eq!(without_keys(&refusal), "refused\nhint: wait");
     }
 }

@@ -239,8 +239,8 @@ impl Continuation<'_> {
             Ok(())
         })?;
         Ok((!keys.is_empty()).then(|| format!(
-            "without the partitioner of `{topic}`, the state of its keys cannot follow them: {}\n\
-             hint: pass `--accept-misplaced`; the guard then accepts the first version that it sees of a key that has moved",
+            "without the partitioner of `{topic}`, the state of its keys cannot follow them\n\
+             hint: pass `--accept-misplaced`; the guard then accepts the first version that it sees of a key that has moved{}",
             list_keys(&keys, policy)
         )))
     }

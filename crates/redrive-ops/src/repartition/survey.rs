@@ -74,7 +74,7 @@ impl<'a> Surveyor<'a> {
             refusals.extend(tenants::wait(state, self.pipeline));
         }
         refusals.extend(state.unreadable.first().map(|(on, key)| format!(
-            "the entry {} of task `{on}` cannot be read\nhint: a newer redrive may have written it: run that version",
+            "an entry of task `{on}` cannot be read\nhint: a newer redrive may have written it: run that version{}",
             list_keys(&[key], &self.pipeline.policy)
         )));
         Ok(report)
@@ -145,8 +145,8 @@ impl<'a> Surveyor<'a> {
         })?;
         if !conflicts.is_empty() {
             report.refusals.push(format!(
-                "cannot merge the held records of {} with state in two tasks: {}\n\
-                 hint: run the workers until `redrive versions ls --held` no longer lists those keys",
+                "cannot merge the held records of {} with state in two tasks\n\
+                 hint: run the workers until `redrive versions ls --held` no longer lists those keys{}",
                 counted(conflicts.len(), "key"),
                 list_keys(&conflicts, policy)
             ));

@@ -11,8 +11,7 @@ use redrive_core::operator::wording::Wording;
 use redrive_core::time::lasting;
 use redrive_core::worker::calls::CallCounts;
 
-/// Logs an entry of the failure log. Its `detail` is the handler's text. As a string field, its
-/// control characters are escaped in both log formats.
+/// Logs an entry of the failure log. `origin` names the record that has the handler's text.
 pub fn failures(t: &Telemetry, entry: FailureLogEntry) {
     let returns = t.wording == Wording::Returned;
     match entry {
@@ -27,7 +26,7 @@ pub fn failures(t: &Telemetry, entry: FailureLogEntry) {
                 count = failures.count,
                 url = cause::called_url(t.handler_url(), &kind.reason, failures.server.as_deref()),
                 origin = failures.origin.as_ref().map(ToString::to_string),
-                detail = failures.detail,
+                detail = cause::shown_detail(t.handler_url(), &kind, &failures.detail),
                 hint = cause::hint(&kind.reason, kind.status),
                 "{}",
                 if from_handler && returns {
@@ -64,7 +63,7 @@ pub fn failures(t: &Telemetry, entry: FailureLogEntry) {
                     most_frequent.server.as_deref()
                 ),
                 origin = most_frequent.origin.as_ref().map(ToString::to_string),
-                detail = most_frequent.detail,
+                detail = cause::shown_detail(t.handler_url(), kind, &most_frequent.detail),
                 "failure summary"
             );
         }

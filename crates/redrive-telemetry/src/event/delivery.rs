@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use tracing::debug;
 
-use crate::Telemetry;
+use crate::{Telemetry, cause};
+use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::class::Verdict;
 use redrive_core::record::trace::TraceContext;
-use redrive_core::redact::Redactor;
+use redrive_core::worker::calls::FailureKind;
 use redrive_core::worker::event::Delivery;
 
 /// A handler call started.
@@ -23,8 +25,13 @@ pub fn ended(t: &Telemetry, delivery: &Delivery, outcome: &Outcome, took: Durati
     let Outcome::Failed(failure) = outcome else {
         return;
     };
-    let envelope = &delivery.envelope;
-    let redacted = |text: &str| Redactor::for_envelope(envelope, &t.mask).detail(text);
+    let Verdict { class, reason } = classify(&[], failure).verdict;
+    let status = failure.cause.http_status();
+    let kind = FailureKind {
+        class,
+        reason,
+        status,
+    };
     let context = || TraceContext::of(&delivery.envelope.foreign);
     debug!(
         pipeline = t.pipeline,
@@ -35,8 +42,9 @@ pub fn ended(t: &Telemetry, delivery: &Delivery, outcome: &Outcome, took: Durati
         attempt = delivery.attempt,
         execution = delivery.execution,
         ?took,
-        cause = redacted(&format!("{:?}", failure.cause)).as_str(),
-        detail = redacted(&failure.detail).as_str(),
+        reason = %kind.reason,
+        status,
+        detail = cause::shown_detail(t.handler_url(), &kind, &failure.detail),
         "execution failed"
     );
 }

@@ -302,10 +302,12 @@ fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic)
         trace,
         ..
     } = reply;
+    // The arguments and the result can name a key, a version or a tenant, or quote a note.
+    let command = head.command.as_deref().unwrap_or_default();
+    let command = command.split(' ').next().unwrap_or_default();
     // A bulk request has one of these for each record, and the audit topic has them all.
     if matches!(trace, Trace::Case(_) | Trace::Withdrawn(_)) {
         let pipeline = &t.pipeline;
-        let detail = &answer.message;
         let excess = t
             .changes
             .lock()
@@ -319,7 +321,7 @@ fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic)
             );
         }
         if excess > 0 {
-            return debug!(pipeline, place = %origin, detail, "a request was answered");
+            return debug!(pipeline, place = %origin, command, "a request was answered");
         }
     }
     info!(
@@ -329,10 +331,9 @@ fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic)
         request = head.id.as_ref().map_or("", RequestId::as_str),
         by = head.by.as_deref().unwrap_or_default(),
         ticket = head.ticket.as_deref().unwrap_or_default(),
-        command = head.command.as_deref().unwrap_or_default(),
+        command,
         place = %origin,
         result = answer.decision.status().as_str(),
-        detail = answer.message,
         "a request was answered"
     );
 }

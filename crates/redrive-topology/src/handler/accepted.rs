@@ -5,7 +5,6 @@ use crate::code::Code;
 use crate::failure::{self, CODES, condition};
 use crate::field_source::POINTER;
 use crate::handler::batch::BATCH;
-use crate::handler::routes::origin;
 use crate::handler::verify::placeholder_problem;
 use crate::key::{Key, Setting, key, table};
 use crate::kind::{Numbers, OneOrMore, Parsed, SWITCH};
@@ -20,6 +19,7 @@ use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{OrderMode, OrderPolicy, Policy};
 use redrive_core::record::pointer::Pointer;
+use redrive_core::text::url::origin;
 
 /// Returns `None` if jobs are not polled. Otherwise also sets the limit.
 pub(crate) fn read(
@@ -161,7 +161,7 @@ fn own_path(
     placeholder_problem: fn(&str) -> Option<&'static str>,
 ) -> ParseResult<String> {
     let mut resolved = field.resolved()?;
-    let own = origin(&handler.url);
+    let own = origin(&handler.url.plain);
     let is_path = resolved.text.starts_with('/');
     if is_path {
         resolved.text.insert_str(0, own);
@@ -170,8 +170,8 @@ fn own_path(
         let hint = "did you mean `\"location\"`?";
         return Err(field.report(Code::BadUrl, message, hint));
     }
-    let url = address::url(&resolved)?;
-    let routes = handler.routes.iter().map(|route| origin(&route.url));
+    let url = address::url(&resolved)?.plain;
+    let routes = handler.routes.iter().map(|route| origin(&route.url.plain));
     let mut servers = routes.chain([own]);
     let is_foreign = !is_path && servers.any(|server| !server.eq_ignore_ascii_case(origin(&url)));
     let foreign = is_foreign
@@ -185,7 +185,7 @@ fn own_path(
 }
 
 fn other_origin(item: &Field<'_>) -> ParseResult<String> {
-    let url = address::url(&item.resolved()?)?;
+    let url = address::url(&item.resolved()?)?.plain;
     if url.trim_end_matches('/') != origin(&url) || url.contains(['@', '*']) {
         let message = format!("`{}` is not an origin", item.path);
         let hint =

@@ -11,7 +11,7 @@ use crate::handler::{BODIES, accepted, batch, routes, verify};
 use crate::key::{Key, Setting, key, table};
 use crate::kind::{List, Numbers, OneOrMore, OrWord, Parsed, SWITCH, Sizes};
 use crate::login::{self, TIMEOUTS, token};
-use crate::model::{CloudEvents, HttpHandler, HttpProtocol, OutputHeaders, Proxy, Token};
+use crate::model::{CloudEvents, HttpHandler, HttpProtocol, OutputHeaders, Proxy, Text, Token};
 use crate::parser::{ByteRange, ParseResult};
 use crate::request_header::{check_name, check_once, header};
 use crate::section::{Field, Section};
@@ -19,7 +19,7 @@ use crate::shape::{OFF, Shape, TableKeys};
 use redrive_core::record::HeaderName;
 use redrive_core::record::pointer::Pointer;
 
-/// Leaves out `routes` and `accepted`, which [`super::complete_http`] adds.
+/// Leaves out `routes`, `accepted` and who shares the credentials, which [`super::complete_http`] adds.
 pub(super) fn read(section: &Section<'_>) -> ParseResult<HttpHandler> {
     let url = URL.read_required(section, "\"http://localhost:8080/orders\"");
     let timeout = TIMEOUT.read(section);
@@ -49,6 +49,7 @@ pub(super) fn read(section: &Section<'_>) -> ParseResult<HttpHandler> {
         routes: Vec::new(),
         accepted: None,
         declares_jobs: ACCEPTED.field(section).is_some(),
+        shares_credentials_with: Vec::new(),
         body_part: BODY.read(section),
         login: login::read(section),
         signing_secrets: SIGNING_SECRETS.read(section).unwrap_or_default(),
@@ -87,7 +88,7 @@ fn forwarded(field: &Field<'_>) -> ParseResult<(HeaderName, ByteRange)> {
 table!(
     pub(super) const HANDLER_HTTP_TABLE: TableKeys = TableKeys::new("handler-http");
 
-    const URL: Key<String> = key(
+    const URL: Key<Text> = key(
         "url",
         &Parsed(Shape::Text, |field| address::url(&field.resolved()?)),
         "The handler's URL: `http://` or `https://`, without a user or password. Required.",
@@ -212,7 +213,7 @@ table!(
         "A JSON pointer to a business code (a string, a number or a boolean) in the response body. [Failure rules](#pipelinenamefailure) match it, and `redrive-detail` shows it. See [bodies without a readable code](http-handler.md#business-codes).",
     );
 
-    const VERIFY: Setting = key(
+    pub(super) const VERIFY: Setting = key(
         "verify",
         &Shape::AnyOf(&[Shape::Table(&VERIFY_TABLE), OFF]),
         "An endpoint that reports whether a call with an unknown outcome took effect. Default: {default}.",

@@ -4,6 +4,7 @@ use crate::address;
 use crate::code::Code;
 use crate::filter::{self, FILTER_TABLE, Readable};
 use crate::handler::batch::BATCH;
+use crate::handler::credentials::{self, Sharing};
 use crate::key::{Key, Setting, key, required, table};
 use crate::kind::{Numbers, OneOrMore};
 use crate::model::{Placeholder, Route};
@@ -12,15 +13,27 @@ use crate::section::{Field, Section};
 use crate::shape::{Shape, TableKeys};
 use crate::value::ResolvedString;
 use redrive_core::record::filter::TOPIC;
+use redrive_core::text::url::origin;
 
 /// `base` is the handler's `url`.
-pub(super) fn read(http: &Section<'_>, base: &str, readable: Readable) -> Vec<Route> {
+pub(super) fn read(
+    http: &Section<'_>,
+    base: &str,
+    readable: Readable,
+    sharing: &mut Sharing,
+) -> Vec<Route> {
     ROUTES.read_with(http, |field| {
-        Ok(routes(http, &field.items()?, base, readable))
+        Ok(routes(http, &field.items()?, base, readable, sharing))
     })
 }
 
-fn routes(http: &Section<'_>, items: &[Field<'_>], base: &str, readable: Readable) -> Vec<Route> {
+fn routes(
+    http: &Section<'_>,
+    items: &[Field<'_>],
+    base: &str,
+    readable: Readable,
+    sharing: &mut Sharing,
+) -> Vec<Route> {
     if let (Some(_), Some(batch)) = (items.first(), BATCH.unless_off(http)) {
         let message = "a batch is one POST to `url`, so it cannot have `routes`";
         let hint = "remove one of them, or use a pipeline with a `filter` for each endpoint";
@@ -34,12 +47,17 @@ fn routes(http: &Section<'_>, items: &[Field<'_>], base: &str, readable: Readabl
                 "an earlier route has no `when`, so it takes every record; move it to the end";
             item.report(Code::NoEffect, message, hint);
         }
-        routes.extend(route(item, base, readable));
+        routes.extend(route(item, base, readable, sharing));
     }
     routes
 }
 
-fn route(field: &Field<'_>, base: &str, readable: Readable) -> ParseResult<Route> {
+fn route(
+    field: &Field<'_>,
+    base: &str,
+    readable: Readable,
+    sharing: &mut Sharing,
+) -> ParseResult<Route> {
     let section = field.section(ROUTE_TABLE)?;
     let when = WHEN.field(&section);
     let when = when.map(|field| filter::read(&field, readable));
@@ -52,10 +70,11 @@ fn route(field: &Field<'_>, base: &str, readable: Readable) -> ParseResult<Route
         url.text.insert_str(0, origin(base));
     }
     let (literals, placeholders) = template(&field, &url, readable)?;
+    sharing.add(&section, &field, &url.text);
     Ok(Route {
         when: when.transpose()?,
         method,
-        url: url.text,
+        url: url.as_url(),
         literals,
         placeholders,
         success_statuses,
@@ -123,14 +142,6 @@ fn template(
     Ok((literals, placeholders))
 }
 
-/// The scheme, host and port of a URL.
-pub(crate) fn origin(url: &str) -> &str {
-    let start = url.find("://").map_or(0, |at| at + "://".len());
-    let (_, rest) = url.split_at(start);
-    let length = rest.find(['/', '?']).unwrap_or(rest.len());
-    url.split_at(start + length).0
-}
-
 pub(super) const ROUTES: Setting = key(
     "routes",
     &Shape::List(&Shape::Table(&ROUTE_TABLE)),
@@ -165,6 +176,8 @@ table!(
         &Shape::Text,
         "A URL or a path, which may have placeholders such as `{topic}`, `{key}`, `{key:/id}`, `{header:NAME}` and `{json:/id}`. A path replaces the path and query of the handler's `url`.",
     );
+
+    const SHARE_CREDENTIALS: Key<bool> = credentials::SHARE_CREDENTIALS;
 
     const SUCCESS_STATUSES: Key<Vec<u16>> = key(
         "success-statuses",

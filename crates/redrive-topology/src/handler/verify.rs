@@ -6,10 +6,11 @@ use std::time::Duration;
 use crate::address;
 use crate::code::Code;
 use crate::failure::STATUSES;
+use crate::handler::credentials;
 use crate::key::{Key, Kind, Setting, key, table};
 use crate::kind::{OneOrMore, Parsed};
 use crate::login::TIMEOUTS;
-use crate::model::{Verify, VerifyMethod};
+use crate::model::{Text, Verify, VerifyMethod};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::shape::{Shape, TableKeys};
@@ -39,9 +40,9 @@ pub(super) fn read(section: &Section<'_>, timeout: Duration) -> ParseResult<Veri
     })
 }
 
-fn url(field: &Field<'_>) -> ParseResult<String> {
+fn url(field: &Field<'_>) -> ParseResult<Text> {
     let url = address::url(&field.resolved()?)?;
-    let Some(wrong) = placeholder_problem(&url) else {
+    let Some(wrong) = placeholder_problem(&url.plain) else {
         return Ok(url);
     };
     let message = format!("`{}` {wrong}", field.path);
@@ -144,11 +145,13 @@ fn check_disjoint(parser: &Parser<'_>, mut all: Vec<&ListedStatus>) {
 table!(
     pub(super) const VERIFY_TABLE: TableKeys = TableKeys::new("verify");
 
-    const URL: Key<String> = key(
+    pub(super) const URL: Key<Text> = key(
         "url",
         &Parsed(Shape::Text, url),
         "The endpoint's URL, which must have `{operation-id}` in its path or query. The id is percent-encoded, except for letters, digits and `-._~`. Required.",
     );
+
+    const SHARE_CREDENTIALS: Key<bool> = credentials::SHARE_CREDENTIALS;
 
     const METHOD: Setting<VerifyMethod> = key(
         "method",

@@ -48,7 +48,7 @@ fn token_header(field: &Field<'_>) -> ParseResult<String> {
 /// Anybody who can replace the keys in transit can sign in, so they need TLS on a network.
 fn issuer(field: &Field<'_>) -> ParseResult<String> {
     let resolved = field.resolved()?;
-    let url = address::url_of(&resolved, &address::ISSUER)?;
+    let url = address::url_of(&resolved, &address::ISSUER)?.plain;
     let is_local = |rest: &str| {
         let authority = rest.split('/').next().unwrap_or_default();
         address::parse_listener(authority)

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::model::{Accepted, ClientLogin, Route, Text, Token, Verify};
+use crate::secret::holds_secret;
 use redrive_core::record::HeaderName;
 use redrive_core::record::pointer::Pointer;
 
@@ -41,7 +42,7 @@ pub const FRAMING_HEADERS: [&str; 11] = [
 #[derive(Clone, Debug)]
 pub struct HttpHandler {
     /// The URL that records are posted to.
-    pub url: String,
+    pub url: Text,
     /// The timeout of one call.
     pub timeout: Duration,
     /// The maximum number of concurrent calls per worker.
@@ -84,6 +85,8 @@ pub struct HttpHandler {
     pub login: ClientLogin,
     /// The secrets of Standard Webhooks signatures. Each may hold several, separated by whitespace.
     pub signing_secrets: Vec<Token>,
+    /// The origins of routes and `verify` that get the same credentials as `url`. No other one does.
+    pub shares_credentials_with: Vec<String>,
 }
 
 impl HttpHandler {
@@ -96,6 +99,30 @@ impl HttpHandler {
         max_message_bytes
             .saturating_mul(16)
             .clamp(Self::MAX_RESPONSE_SIZE, 95 << 20)
+    }
+
+    /// The names of the request headers that may be credentials. A secret header can have any name, so
+    /// these are all of `headers` that do not describe the body or the client.
+    pub fn credential_headers(&self) -> impl Iterator<Item = &str> {
+        let is_descriptive = |name: &str| {
+            let name = name.to_ascii_lowercase();
+            matches!(
+                name.as_str(),
+                "accept" | "accept-encoding" | "accept-language" | "content-type" | "user-agent"
+            )
+        };
+        let named = self.headers.iter().map(|(name, _)| name.as_str());
+        let forwarded = self.forward_headers.iter().map(HeaderName::as_str);
+        named
+            .filter(move |name| !is_descriptive(name))
+            .chain(forwarded.filter(|name| holds_secret(name) && !name.ends_with('*')))
+    }
+
+    /// The URLs of the handler, its routes and `verify`.
+    pub fn urls(&self) -> impl Iterator<Item = &Text> {
+        let routes = self.routes.iter().map(|route| &route.url);
+        let verify = self.verify.iter().map(|verify| &verify.url);
+        [&self.url].into_iter().chain(routes).chain(verify)
     }
 
     /// Decodes one of [`Self::signing_secrets`]. The error never quotes it.

@@ -28,7 +28,7 @@ pub struct ClientCertificate {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuth2 {
     /// The token endpoint.
-    pub token_url: String,
+    pub token_url: Text,
     /// The client's id.
     pub client_id: String,
     /// `None` if a certificate (RFC 8705) or an assertion identifies the client.

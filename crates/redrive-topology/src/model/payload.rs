@@ -156,7 +156,7 @@ pub enum OutputSchema {
 #[derive(Clone, Debug)]
 pub struct SchemaRegistry {
     /// One or more base URLs without a trailing `/`. All must serve the same schemas.
-    pub urls: Vec<String>,
+    pub urls: Vec<Text>,
     /// The credentials.
     pub auth: Option<Auth>,
     /// A PEM file with additional certificate authorities.

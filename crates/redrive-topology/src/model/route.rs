@@ -1,5 +1,6 @@
 //! The routes of an HTTP handler.
 
+use crate::model::Text;
 use redrive_core::record::filter::{Filter, RecordPart};
 
 /// Where the records that match a condition are sent.
@@ -10,7 +11,7 @@ pub struct Route {
     /// The HTTP method, in upper case.
     pub method: &'static str,
     /// The absolute URL, with its placeholders as they were written.
-    pub url: String,
+    pub url: Text,
     /// The URL's text before, between and after the placeholders.
     pub literals: Vec<String>,
     /// The placeholders. All are in the path or the query.

@@ -25,7 +25,7 @@ pub enum LogLevel {
 #[derive(Clone, Debug)]
 pub struct Tracing {
     /// The collector URL, including `/v1/traces`.
-    pub url: String,
+    pub url: Text,
     /// Headers sent with every export. All values are masked.
     pub headers: Vec<(String, Text)>,
     /// A PEM file with additional certificate authorities.

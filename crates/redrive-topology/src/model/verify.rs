@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::model::Text;
 use redrive_core::failure::outcome::Cause;
 use redrive_core::failure::rule::{Condition, Rule, Stage};
 
@@ -9,7 +10,7 @@ use redrive_core::failure::rule::{Condition, Rule, Stage};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verify {
     /// The URL, with [`Verify::PLACEHOLDER`] in its path or query.
-    pub url: String,
+    pub url: Text,
     /// The request method.
     pub method: VerifyMethod,
     /// The timeout of one request.
@@ -84,6 +85,7 @@ impl Verify {
     /// meaning.
     pub fn has_id_in_path(&self) -> bool {
         self.url
+            .plain
             .split('?')
             .next()
             .is_some_and(|path| path.contains(Self::PLACEHOLDER))

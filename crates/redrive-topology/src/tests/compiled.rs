@@ -220,7 +220,7 @@ fn defaults_apply_key_by_key() {
         (3, Duration::from_millis(20))
     );
     assert_eq!(
-        (http(b).url.as_str(), http(a).url.as_str()),
+        (http(b).url.plain.as_str(), http(a).url.plain.as_str()),
         ("http://localhost/all", "http://localhost/a")
     );
     assert_eq!(http(a).timeout, Duration::from_secs(1));
@@ -520,7 +520,7 @@ fn the_endpoint_of_tracing_gets_its_path_once_and_an_empty_one_is_off() {
              pipeline.p = {{ source = 's', start = 'latest', handler.passthrough = {{}}, retry.tiers = [] }}"
         ));
         assert!(!format!("{topology:?}").contains("from-the-environment"));
-        topology.tracing.map(|tracing| tracing.url)
+        topology.tracing.map(|tracing| tracing.url.plain)
     };
     for endpoint in [
         "'http://c:4318'",

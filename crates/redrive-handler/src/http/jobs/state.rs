@@ -90,7 +90,7 @@ impl<'a> JobState<'a> {
         http.jobs.spec.name_failure(&mut failure);
         // The detail of any other status has the message already.
         if response.status.is_success()
-            && let Some(message) = error_message::of(response)
+            && let Some(message) = error_message::of(response, &http.reader.secrets)
         {
             failure.detail = format!("{}: {message}", failure.detail);
         }

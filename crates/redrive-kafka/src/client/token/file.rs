@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use crate::client::security::LoginError;
-use redrive_topology::text_file;
+use redrive_topology::secret;
 
 /// The last valid token of each file. A client that is created while the file is being rewritten
 /// gets this one.
@@ -48,7 +48,7 @@ pub(super) fn latest(path: &Path) -> Result<CString, LoginError> {
 }
 
 fn read(path: &Path) -> Result<CString, String> {
-    let text = text_file::read_named(path).map_err(|error| error.to_string())?;
+    let text = secret::read(path).map_err(|error| error.to_string())?;
     let token = text.trim();
     if token.is_empty() {
         return Err("it is empty".to_owned());
