@@ -36,6 +36,8 @@ pub struct FailureCopy {
     pub report: FailureReport,
     /// Why `record` is not the whole record, and so must never be returned.
     pub not_copied: Option<Reason>,
+    /// Whether the publisher has copied the record. A null value may still have been left out.
+    has_payload: bool,
     wants_origin: bool,
     return_to: TopicName,
 }
@@ -118,7 +120,9 @@ impl FailureCopy {
 
         let has_payload = published.is_none_or(|published| published.has_payload)
             && (record.key.is_some() || record.value.is_some());
-        let not_copied = if has_payload {
+        // Only the origin shows whether a null value is a tombstone, or was left out.
+        let is_doubtful = record.value.is_none() && report.origin.is_some();
+        let not_copied = if has_payload && !is_doubtful {
             (record.unnamed_headers > 0).then_some(Reason::BadHeaderName)
         } else {
             Some(NO_PAYLOAD)
@@ -129,8 +133,7 @@ impl FailureCopy {
 
         // A share group's dead letter never has the record's headers.
         let lacks_headers = system == Some(ForeignSystem::ShareGroup);
-        // Only the origin shows whether a null value is a tombstone, or was left out.
-        let may_lack_value = !has_payload || record.value.is_none();
+        let may_lack_value = record.value.is_none();
         let is_wanted = |origin: &Origin| {
             if origin.topic == *return_to {
                 may_lack_value || report.returned == Returned::Unidentified
@@ -148,6 +151,7 @@ impl FailureCopy {
             record,
             report,
             not_copied,
+            has_payload,
             wants_origin,
             return_to: return_to.clone(),
         })
@@ -173,11 +177,10 @@ impl FailureCopy {
         let Some(origin) = self.wanted().cloned() else {
             return;
         };
-        let has_payload = self.not_copied != Some(NO_PAYLOAD);
         let is_return = origin.topic == self.return_to;
         let found = match fetched {
             Ok(found) => found,
-            Err(_) if has_payload => return,
+            Err(_) if self.not_copied != Some(NO_PAYLOAD) => return,
             Err(why) => {
                 let detail = format!("its origin cannot be read: {why}; {}", self.report.detail);
                 self.report.detail = cut_detail(detail);
@@ -188,7 +191,7 @@ impl FailureCopy {
         // returned value again.
         let is_same = found.key == self.record.key
             && (is_return || self.record.value.is_none() || found.value == self.record.value);
-        if has_payload && !is_same {
+        if self.has_payload && !is_same {
             return;
         }
         self.report.origin_timestamp = Some(found.timestamp);

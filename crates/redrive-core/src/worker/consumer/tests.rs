@@ -148,6 +148,30 @@ fn a_failure_with_a_key_and_a_null_value_takes_the_value_of_its_origin() {
 }
 
 #[test]
+fn a_null_value_is_no_tombstone_unless_the_named_origin_confirms_it() {
+    let headers = [
+        ("__streams.errors.exception", "java.lang.RuntimeException"),
+        ("__streams.errors.topic", "orders"),
+        ("__streams.errors.partition", "1"),
+        ("__streams.errors.offset", "7"),
+    ];
+    let keyed = |key: &'static str, headers| Record {
+        key: Some(key.into()),
+        ..failure(None, headers)
+    };
+    let copy = |headers| FailureCopy::of(&keyed("k", headers), &with_consumer(&[5])).unwrap();
+    for origin in [Err("it is deleted".to_owned()), Ok(keyed("other", &[]))] {
+        let mut named = copy(&headers);
+        named.complete(origin);
+        assert_eq!(named.not_copied, Some(NO_PAYLOAD));
+    }
+    let mut mirrored = copy(&headers);
+    mirrored.distrust_origin();
+    assert_eq!(mirrored.not_copied, Some(OLD_ORIGIN));
+    assert_eq!(copy(&[]).not_copied, None);
+}
+
+#[test]
 fn only_the_mark_of_a_publisher_or_an_explicit_reason_is_poison() {
     let spring = "kafka_dlt-exception-fqcn";
     let reason = "redrive-failure-reason";
