@@ -58,6 +58,13 @@ fn mask(field: &Field<'_>) -> ParseResult<Mask> {
                     resolved.report(Code::BadPointer, message, hint);
                 }
             }
+        } else if looks_like_a_pattern(&resolved.text) {
+            let message = format!(
+                "`{}`: {resolved} is a pattern or a list, and would mask nothing",
+                item.path
+            );
+            let hint = "write one name or path per entry; for a name with such characters, write `$..['name']`";
+            resolved.report(Code::BadPointer, message, hint);
         } else {
             mask.headers.extend(header(&resolved, None));
             let unprefixed = PREFIXES
@@ -72,6 +79,15 @@ fn mask(field: &Field<'_>) -> ParseResult<Mask> {
         }
     }
     Ok(mask)
+}
+
+/// Whether a name is probably a glob, a regular expression or a list. `*` is supported only as a
+/// whole step.
+fn looks_like_a_pattern(name: &str) -> bool {
+    name.contains([',', '\\', '{', '(', '|', '^', '?', '+'])
+        || name
+            .split(['.', '/', '[', ']'])
+            .any(|step| step != "*" && step.contains('*'))
 }
 
 /// The steps of a JSONPath after its `$`: `.name`, `['name']`, `[0]` and `[*]`. `None` for filters,

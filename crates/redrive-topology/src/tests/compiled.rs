@@ -268,6 +268,30 @@ fn strings_come_from_the_environment_its_default_or_a_file() {
 }
 
 #[test]
+fn a_mask_that_is_a_pattern_or_a_list_is_refused() {
+    let compile = |entry: &str| {
+        let text = format!(
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n[pipeline.orders]\n\
+             source = 'orders'\nstart = 'latest'\nhandler.http.url = 'http://localhost/'\n\
+             retry.tiers = ['5s']\ndead-letter.mask = [{entry:?}]"
+        );
+        Topology::compile(&text, "t.toml", &Given)
+    };
+    for entry in ["*card*", "card, phone", r"\d{16}", "Bearer *"] {
+        let refusal = compile(entry).unwrap_err().to_string();
+        assert!(refusal.contains("would mask nothing"), "{refusal}");
+    }
+    for entry in [
+        "x-api-key",
+        "items[*].card",
+        "items.*.card",
+        "$..['fee (net)']",
+    ] {
+        assert!(compile(entry).is_ok(), "{entry}");
+    }
+}
+
+#[test]
 fn secrets_from_outside_are_masked() {
     let topology = compiled(
         "kafka.properties = { \"sasl.password\" = { env = \"TOKEN\" }, \"client.rack\" = { env = \"A\" }, \
