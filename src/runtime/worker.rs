@@ -578,7 +578,8 @@ impl WorkerLoop {
         // The task is being restored, and the restorer keeps checking the offset.
         let topic = self.settings.pipeline.topic_of(lane.id.lane);
         self.reporter.out_of_range(lane, topic);
-        if let Some(note) = &lane.note {
+        for (noted, note) in &lane.notes {
+            let topic = self.settings.pipeline.topic_of(*noted);
             let source = self.fetcher.source();
             source.commit_outside_transaction(topic, partition, note);
         }

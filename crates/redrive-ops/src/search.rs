@@ -395,7 +395,11 @@ impl Search<'_> {
             .as_ref()
             .map(|_| &client.pipeline.source);
         for ((key, _), id) in held {
-            if let Some(evidence) = self.found.get_mut(&id) {
+            // A rewind holds the repeat of a dead letter behind its own case.
+            let is_own = |case: &CaseId| id.origin.as_ref() == Some(&case.origin);
+            if !stops.get(&key).is_some_and(is_own)
+                && let Some(evidence) = self.found.get_mut(&id)
+            {
                 let origin = blockers
                     .get(&key)
                     .map(|blocker| RecordRef::of(blocker, input_topic).to_string());

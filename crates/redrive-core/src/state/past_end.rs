@@ -2,8 +2,12 @@
 //!
 //! Once the log has grown, nothing else shows that the records before the offset were never read. A
 //! tool that corrects the offset replaces the metadata, and so removes the word.
+//!
+//! If the log was truncated, the lane's checkpoint is past its end too, and the correction must not be
+//! compared with it. The word `cut=<lane>@<time of the checkpoint>` says so. It is in the metadata of
+//! another lane, which the tool leaves alone, and it applies to no later checkpoint.
 
-use super::field;
+use super::{LanePosition, field};
 use crate::record::position::Offset;
 
 const FIELD: &str = "past-end=";
@@ -16,6 +20,21 @@ pub fn noted_end(metadata: &str) -> Option<Offset> {
 /// Adds the word.
 pub fn with_note(metadata: &str, end: Offset) -> String {
     format!("{metadata} {FIELD}{end}")
+}
+
+/// Whether this metadata says that the log of `lane` was truncated after the checkpoint.
+pub fn is_cut(metadata: &str, lane: &str, checkpoint: &LanePosition) -> bool {
+    let word = cut_word(lane, checkpoint);
+    metadata.split(' ').any(|found| found == word)
+}
+
+/// Adds the word that [`is_cut`] finds.
+pub fn with_cut(metadata: &str, lane: &str, checkpoint: &LanePosition) -> String {
+    format!("{metadata} {}", cut_word(lane, checkpoint))
+}
+
+fn cut_word(lane: &str, checkpoint: &LanePosition) -> String {
+    format!("cut={lane}@{}", checkpoint.at.as_millis())
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub struct StoredLane<'a> {
     pub committed: Option<GroupOffset<'a>>,
     /// Its checkpoint, unless that is of another topic.
     pub checkpoint: Option<&'a LanePosition>,
+    /// Whether the log was [truncated](crate::state::past_end) after the checkpoint. It may have grown again.
+    pub is_cut: bool,
     pub entries: &'a FinishedEntries,
     /// From the log start to the last stable offset.
     pub log: Range<Offset>,
@@ -111,20 +113,25 @@ impl StoredLane<'_> {
 
     /// The offset that an operator is to set for a lane that was found past the log end `end`.
     ///
-    /// The log may have grown again by then. If it had lost finished offsets, new records have those,
-    /// and only a rewind makes the task forget them.
+    /// The log may have grown again by then. If it had lost finished offsets, new records have those.
+    /// A rewind makes the task forget them even if the tool resets every lane, and so clears `is_cut`.
     pub fn correction(&self, end: Offset) -> Offset {
         let Some(checkpoint) = self.checkpoint.filter(|noted| noted.offset <= end) else {
             return end;
         };
-        let has_lost_finished = self
-            .at_checkpoint(checkpoint)
-            .is_ok_and(|last| last.end() > end);
-        if has_lost_finished && self.lane == Lane::Source && checkpoint.offset > self.log.start {
+        if self.is_past(end) && self.lane == Lane::Source && checkpoint.offset > self.log.start {
             Offset(checkpoint.offset.0 - 1)
         } else {
             checkpoint.offset
         }
+    }
+
+    /// Whether the checkpoint, or an offset that it has as finished, is past this log end.
+    pub fn is_past(&self, end: Offset) -> bool {
+        self.checkpoint.is_some_and(|checkpoint| {
+            let last = self.at_checkpoint(checkpoint);
+            last.map_or(checkpoint.offset, |last| last.end()) > end
+        })
     }
 
     fn at_checkpoint(&self, checkpoint: &LanePosition) -> Result<Resume, BadFinishedOffsets> {
@@ -151,7 +158,7 @@ impl StoredLane<'_> {
             .at_checkpoint(checkpoint)
             .unwrap_or_else(|_| without_finished(checkpoint.offset, PositionAccuracy::AtLeast));
         // The tool's offset is then an operator's repair, and new records get the lost offsets.
-        let is_truncated = last.end() > self.log.end;
+        let is_truncated = self.is_cut || last.end() > self.log.end;
         if offset < last.offset {
             return if self.lane == Lane::Source || is_truncated {
                 without_finished(offset, PositionAccuracy::Exact)

@@ -12,12 +12,15 @@ use redrive_core::state::deferred::{DeferredRecords, DeferredSummary, SourceId, 
 use redrive_core::state::finished::{
     BadFinishedOffsets, FinishedEntries, FinishedField, FinishedOffsets,
 };
+use redrive_core::state::past_end;
 
 /// The committed records of one partition of a lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaneProgress {
     /// The group's offset.
     pub next: Offset,
+    /// Whether a worker has found it past the log end. It then says nothing about the records before it.
+    pub was_past_end: bool,
     finished: FinishedOffsets,
     deferred: DeferredRecords,
 }
@@ -146,6 +149,7 @@ fn read(
             partition,
             LaneProgress {
                 next,
+                was_past_end: past_end::noted_end(&metadata).is_some(),
                 finished,
                 deferred,
             },

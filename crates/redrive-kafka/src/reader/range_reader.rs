@@ -29,7 +29,7 @@ use crate::reader::cursor::{Cursor, Span, Step};
 use crate::reader::progress::GroupOffsets;
 use crate::reader::scan::Scan;
 use redrive_core::record::Record;
-use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
+use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicId, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Tier};
@@ -143,6 +143,13 @@ impl RangeReader {
     pub fn partitions(&self, topic: &TopicName) -> Result<Option<usize>, OpsError> {
         raw::partition_count(self.consumer.client(), topic, self.timeout)
             .map_err(|error| self.failed(topic, &error))
+    }
+
+    /// Returns a topic's id, or `None` if the topic does not exist or the brokers report no ids.
+    pub fn topic_id(&self, topic: &TopicName) -> Result<Option<TopicId>, OpsError> {
+        let found = raw::topics_of(self.consumer.client(), &[topic], self.timeout)
+            .map_err(|error| self.failed(topic, &error))?;
+        Ok(found.first().and_then(|topic| topic.id()))
     }
 
     /// Returns the tiers that are not in the retry schedule, but whose topics exist.

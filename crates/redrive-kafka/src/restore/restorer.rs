@@ -469,7 +469,7 @@ impl RestoreLoop {
                         next: *next,
                         end: log.end,
                         correction: log.end,
-                        note: None,
+                        notes: Vec::new(),
                     };
                     AttemptOutcome::Stuck(BackgroundResult::PastEnd(vec![lane]))
                 }
@@ -632,7 +632,7 @@ fn report_key(why: &BackgroundResult) -> (Discriminant<BackgroundResult>, Option
 
 /// Whether a report has an offset that the worker must commit.
 fn has_note(why: &BackgroundResult) -> bool {
-    matches!(why, BackgroundResult::PastEnd(lanes) if lanes.iter().any(|lane| lane.note.is_some()))
+    matches!(why, BackgroundResult::PastEnd(lanes) if lanes.iter().any(|lane| !lane.notes.is_empty()))
 }
 
 fn not_yet(error: &KafkaError) -> AttemptOutcome {

@@ -265,7 +265,7 @@ impl Evidence {
             Some([]) => (success.0, success.1.to_owned()),
             Some(others) => unknown(&format!("it {verb}, or {}", others.join(", or "))),
             None => {
-                unknown("the group's offsets have expired, or belong to an earlier source topic")
+                unknown("the group's offsets have expired, are past the log end, or belong to an earlier source topic")
             }
         });
         self.timeline.sort_by_key(|entry| entry.at);
@@ -296,9 +296,7 @@ impl Evidence {
             .retries
             .iter()
             .filter(|(at, _)| Some(*at) > self.withdrawn);
-        if let Some(blocker) = &self.held_behind {
-            Some((Verdict::Held, format!("held behind {blocker}")))
-        } else if let Some((at, due)) = retries.max() {
+        if let Some((at, due)) = retries.max() {
             let when = if *due > now { "until" } else { "and due since" };
             let detail = if let Some((_, what)) = self
                 .polled
@@ -321,6 +319,9 @@ impl Evidence {
             let detail =
                 "not yet handled: deferred; `redrive lag` counts the deferred records by reason";
             Some((Verdict::NotYetHandled, detail.to_owned()))
+        } else if let Some(blocker) = &self.held_behind {
+            // This comes after the copies, because a rewind can hold a record behind its own retry.
+            Some((Verdict::Held, format!("held behind {blocker}")))
         } else {
             (self.source == Some(SourceState::Unfinished))
                 .then(|| (Verdict::NotYetHandled, "not yet handled".to_owned()))
@@ -405,4 +406,21 @@ impl Evidence {
 
 fn unknown(why: &str) -> (Verdict, String) {
     (Verdict::Unknown, format!("unknown: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_whose_repeat_is_held_behind_its_retry_is_waiting() {
+        let now = Timestamp::from_millis(0);
+        let mut evidence = Evidence {
+            held_behind: Some("orders/0/1".to_owned()),
+            ..Evidence::default()
+        };
+        assert_eq!(evidence.unfinished(now).unwrap().0, Verdict::Held);
+        evidence.retries.push((now, Timestamp::from_millis(5_000)));
+        assert_eq!(evidence.unfinished(now).unwrap().0, Verdict::Waiting);
+    }
 }

@@ -17,8 +17,10 @@ pub(super) struct Snapshot {
     pub(super) tiers: Vec<(Tier, Progress)>,
     /// Records are also deferred for routes, and outlive the `tenants` table.
     pub(super) may_have_deferred: bool,
-    /// The tasks whose offsets have expired, or are beyond the end of a recreated source.
+    /// The tasks whose offsets have expired, are past a log end, or belong to an earlier source topic.
     unusable: BTreeSet<Partition>,
+    /// The tasks whose source offset a tool has set, and that have not started since.
+    reset: BTreeSet<Partition>,
     /// The tasks that have lost records.
     lossy: BTreeSet<Partition>,
 }
@@ -50,6 +52,14 @@ impl Progress {
         })
     }
 
+    /// The tasks whose offset is past the log end, or has been.
+    fn past_end(&self) -> impl Iterator<Item = Partition> {
+        self.retained.iter().filter_map(|range| {
+            let progress = self.committed.get(&range.partition)?;
+            (progress.was_past_end || progress.next > range.to).then_some(range.partition)
+        })
+    }
+
     /// Each retained range with the group's offset.
     fn positions(&self) -> impl Iterator<Item = (&OffsetRange, Option<Offset>)> {
         let next = |range: &OffsetRange| Some(self.committed.get(&range.partition)?.next);
@@ -76,14 +86,29 @@ impl Snapshot {
             let progress = Progress::of(client, &tier.label, &tier.topic.name)?;
             tiers.push((tier, progress));
         }
-        let unusable = source
+        let expired = source
             .positions()
-            .filter(|(range, next)| next.map_or(has_run(range.partition), |next| next > range.to));
+            .filter(|(range, next)| next.is_none() && has_run(range.partition));
+        let mut unusable = BTreeSet::from_iter(expired.map(|(range, _)| range.partition));
+        unusable.extend(source.past_end().chain(replays.past_end()));
+        unusable.extend(tiers.iter().flat_map(|(_, progress)| progress.past_end()));
         let deleted = tiers
             .iter()
             .flat_map(|(_, progress)| progress.positions())
             .filter(|(range, next)| next.is_some_and(|next| next < range.from));
         let marks = logs.committed(&pipeline.source, source.committed.keys().copied())?;
+        let source_id = logs.topic_id(&pipeline.source)?;
+        let mut reset = BTreeSet::new();
+        for (task, (_, mark)) in &marks {
+            let Some(mark) = mark else {
+                reset.insert(*task);
+                continue;
+            };
+            let ids = mark.topic.zip(source_id);
+            if ids.is_some_and(|(stored, current)| stored != current) {
+                unusable.insert(*task);
+            }
+        }
         // Without a mark, another client has overwritten the count.
         let may_have_deferred = marks
             .values()
@@ -95,7 +120,8 @@ impl Snapshot {
             .map(|(range, _)| range.partition)
             .chain(reported.map(|(partition, _)| partition));
         Ok(Self {
-            unusable: unusable.map(|(range, _)| range.partition).collect(),
+            unusable,
+            reset,
             lossy: lossy.collect(),
             may_have_deferred,
             source,
@@ -172,6 +198,10 @@ impl Snapshot {
             (
                 evidence.may_have_old_copy,
                 "a dead letter or another copy from before the failover belongs to it",
+            ),
+            (
+                is_in(&self.reset) && !evidence.has_copies(),
+                "an offset reset has skipped it",
             ),
             (is_in(&self.lossy), "it is among the lost records"),
             (

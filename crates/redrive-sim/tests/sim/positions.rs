@@ -65,6 +65,7 @@ pub(crate) fn restore<'a>(
             name: &name,
             committed: group_offset(cluster, (lane, partition), found.mark),
             checkpoint: checkpoints.get(&name).and_then(Option::as_ref),
+            is_cut: false,
             entries: &entries,
             log: log.clone(),
         };

@@ -15,6 +15,7 @@ struct Scene {
     /// The value of its entry of finished offsets.
     entry: Option<Vec<u8>>,
     log: Range<Offset>,
+    is_cut: bool,
     /// The offsets without a record.
     markers: Range<Offset>,
 }
@@ -29,6 +30,7 @@ impl Scene {
             standing,
             entry: None,
             log: Offset(0)..Offset(100),
+            is_cut: false,
             markers: Offset(0)..Offset(0),
         }
     }
@@ -68,6 +70,7 @@ impl Scene {
                 writer,
             }),
             checkpoint: Some(&checkpoint),
+            is_cut: self.is_cut,
             entries: &entries,
             log: self.log.clone(),
         };
@@ -178,4 +181,17 @@ fn the_correction_after_a_truncation_skips_no_record_once_the_log_has_grown_agai
     assert_eq!(corrected(5), (fresh(5), 0, 0));
     assert_eq!(corrected(40), (fresh(9), 0, 0));
     assert_eq!(corrected(61), (fresh(10), 50, 0));
+}
+
+#[test]
+fn a_noted_truncation_makes_the_correction_skip_no_record_in_any_lane() {
+    for lane in [Lane::Source, TIER, Lane::Replay, Lane::Control] {
+        for (start, end) in [(0, 5), (10, 40)] {
+            let mut scene = Scene::new(lane, Exact).with_finished();
+            scene.log.start = Offset(start);
+            scene.is_cut = scene.stored(None, |lane| lane.is_past(Offset(end)));
+            let correction = scene.stored(None, |lane| lane.correction(Offset(end)));
+            assert_eq!(scene.set_to(correction.0), (fresh(end.min(10)), 0, 0));
+        }
+    }
 }

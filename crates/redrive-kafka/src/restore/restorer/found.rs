@@ -139,6 +139,6 @@ pub struct PastEnd {
     pub end: Offset,
     /// An offset that skips no record.
     pub correction: Offset,
-    /// The group's offset with a [note](redrive_core::state::past_end), unless the group has that.
-    pub note: Option<StoredOffset>,
+    /// The group's offsets with the [notes](redrive_core::state::past_end) that it does not have yet.
+    pub notes: Vec<(Lane, StoredOffset)>,
 }

@@ -56,6 +56,7 @@ impl<'a> LaneStarts<'a> {
     /// Adds the lanes to `task`. Returns those that keep it from starting.
     pub(super) fn resolve(&mut self, task: &mut Restored) -> Result<Vec<PastEnd>, NotRead> {
         let mut past_end = Vec::new();
+        let mut newly_cut = Vec::new();
         let stored = self.stored;
         let partition = stored.partition;
         let logs = self.restorer.lane_logs(partition, &stored.topics)?;
@@ -75,11 +76,16 @@ impl<'a> LaneStarts<'a> {
             let checkpoint = self.checkpoint(lane);
             let checkpoint = checkpoint.filter(|noted| is_same_topic(noted.id, topic.id()));
             let name = self.restorer.pipeline.policy.name_of(lane);
+            let is_cut = checkpoint.is_some_and(|checkpoint| {
+                let mut lanes = stored.committed.stood.values();
+                lanes.any(|other| past_end::is_cut(&other.metadata, &name, checkpoint))
+            });
             let stored_lane = StoredLane {
                 lane,
                 name: &name,
                 committed: stored.committed.group_offset(lane),
                 checkpoint,
+                is_cut,
                 entries: &stored.finished,
                 log: log.start..log.end,
             };
@@ -89,11 +95,18 @@ impl<'a> LaneStarts<'a> {
                 continue;
             };
             match self.past_end(id, &resume, &stored_lane)? {
-                Some(found) => past_end.push(found),
+                Some(found) => {
+                    if !is_cut && stored_lane.is_past(found.end) {
+                        newly_cut.extend(checkpoint.map(|checkpoint| (name.clone(), checkpoint)));
+                    }
+                    past_end.push(found);
+                }
                 None => self.add(id, resume, checkpoint, log, task)?,
             }
         }
-        if !past_end.is_empty() {
+        let cut_note = self.cut_note(&past_end, &newly_cut);
+        if let Some(first) = past_end.first_mut() {
+            first.notes.extend(cut_note);
             return Ok(past_end);
         }
         self.restorer.start_tier_counts(partition, task)?;
@@ -103,6 +116,28 @@ impl<'a> LaneStarts<'a> {
             task.deleted = Some(counts.fold(0, u64::saturating_add));
         }
         Ok(past_end)
+    }
+
+    /// The offset of a lane that needs no correction, with a note for each of the truncated lanes.
+    fn cut_note(
+        &self,
+        blocked: &[PastEnd],
+        cut: &[(String, &LanePosition)],
+    ) -> Option<(Lane, StoredOffset)> {
+        if cut.is_empty() {
+            return None;
+        }
+        let lanes = self.stored.committed.stood.iter();
+        let (lane, committed) = lanes
+            .filter(|(lane, _)| blocked.iter().all(|found| found.id.lane != **lane))
+            // The source's metadata has the least room.
+            .min_by_key(|(lane, _)| **lane == Lane::Source)?;
+        let mut metadata = committed.metadata.clone();
+        for (name, checkpoint) in cut {
+            metadata = past_end::with_cut(&metadata, name, checkpoint);
+        }
+        let next = committed.offset;
+        Some((*lane, StoredOffset { next, metadata }))
     }
 
     /// The checkpoint of a lane, unless the topology has named another topic since.
@@ -180,7 +215,7 @@ impl<'a> LaneStarts<'a> {
             next,
             end,
             correction: stored.correction(end),
-            note,
+            notes: Vec::from_iter(note.map(|note| (id.lane, note))),
         }))
     }
 
