@@ -21,7 +21,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::sources::Sources;
+use crate::config::sources::{Placement, Sources};
 use crate::record::Record;
 use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use crate::time::Monotonic;
@@ -41,10 +41,10 @@ pub use fit::PartitionerFit;
 pub use growth::TopicGrowth;
 use lead::Lead;
 pub use lead::{InputProgress, LEAD_RECORDS};
-use list_mark::IdleTopics;
 pub use list_mark::{
     Beginning, LIST_BYTES, LIST_PARTITION, StartProgress, complete_list_mark, earlier_list,
 };
+use list_mark::{GrownTopics, IdleTopics};
 pub use mark::CopyMark;
 use merge::Merge;
 pub use placement::place;
@@ -96,6 +96,7 @@ pub struct Copier {
     older: Option<BTreeMap<TopicName, (Option<TopicId>, Beginning)>>,
     suspended: BTreeMap<TopicName, Monotonic>,
     idle: IdleTopics,
+    grown: GrownTopics,
     /// The metadata at [`LIST_PARTITION`].
     list_mark: Option<String>,
     is_list_outdated: bool,
@@ -156,6 +157,7 @@ impl Copier {
             older: None,
             suspended: BTreeMap::new(),
             idle: IdleTopics::read(list_mark.as_deref()),
+            grown: GrownTopics::read(list_mark.as_deref()),
             list_mark,
             is_list_outdated: false,
             was_input_used: input.iter().any(|progress| progress.end > Offset(0)),
@@ -245,6 +247,9 @@ impl Copier {
             self.beginning(topic)
         };
         let mut plan = Plan::new(topic, id, beginning, facts)?;
+        if mark.is_none() {
+            self.grown.restore(topic, &mut plan.mark);
+        }
         // Otherwise a tool has only chosen where the topic starts.
         if self.was_input_used && beginning != Beginning::Start {
             let partitions = (0..).map(Partition).zip(facts);
@@ -279,6 +284,10 @@ impl Copier {
         let name = plan.topic;
         let older = self.older.as_mut().and_then(|older| older.remove(&name));
         self.is_list_outdated |= self.idle.set(&name, plan.mark.topic, false) || older.is_some();
+        let has_grown = usize::try_from(plan.mark.first_count.get()) != Ok(plan.cursors.len());
+        if has_grown && self.settings.sources.placement == Placement::SourcePartition {
+            self.is_list_outdated |= self.grown.set(&name, &plan.mark);
+        }
         if let Some(from) = plan.mark.merged_from {
             let next = Vec::from_iter(plan.cursors.iter().map(|cursor| cursor.next));
             let merge = Merge::new(from, &next, self.merges.len(), now);
@@ -510,7 +519,10 @@ impl Copier {
         let mut offsets = mem::take(&mut self.notes);
         let mut takes_all = now >= self.recommit_at;
         if self.older.is_some() && (mem::take(&mut self.is_list_outdated) || takes_all) {
-            let mark = self.next_list_mark();
+            let limit = self.settings.list_bytes;
+            let mark = self
+                .next_list_mark()
+                .map(|list| self.grown.added_to(list, limit));
             takes_all |= mark != self.list_mark;
             self.list_mark = mark;
         }

@@ -6,16 +6,20 @@
 //! Text form: `list1 all=<hash> wait=<hashes> idle=<hashes> in=<globs> ex=<patterns> names=<hashes>`,
 //! with commas between items. `all` identifies the whole list. `wait` has the topics that still have to follow
 //! `start`, and `idle` those whose offsets are not committed again, so that they may expire. A long
-//! list has only the names of missing topics, and a very long one ends after `idle`.
+//! list has only the names of missing topics, and a very long one ends after `idle`. A last word
+//! `grown=<hash>:<first count>[:<partitioner>],…` takes the room that is left.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::CopyMark;
 use crate::config::options::METADATA_BYTES;
 use crate::config::sources::{TopicList, TopicPattern};
 use crate::record::position::{Partition, TopicId, TopicName};
 use crate::state::field;
+use crate::state::repartition::Partitioner;
 
 /// The list is the metadata of the copier group's offset for this partition of the input topic,
 /// which exists even if no source does. The offset itself means nothing.
@@ -26,6 +30,8 @@ pub const LIST_BYTES: usize = 1_400;
 
 /// Only the latest idle topics are stored. Deleted topics look the same, and never return.
 const MOST_IDLE: usize = 32;
+
+const GROWN: &str = " grown=";
 
 /// How far `start` has been resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,12 +72,12 @@ impl IdleTopics {
     }
 
     pub(super) fn contains(&self, topic: &TopicName, id: Option<TopicId>) -> bool {
-        Self::key(topic, id).is_some_and(|key| self.0.contains(&key))
+        topic_key(topic, id).is_some_and(|key| self.0.contains(&key))
     }
 
     /// Returns whether that is a change.
     pub(super) fn set(&mut self, topic: &TopicName, id: Option<TopicId>, is_idle: bool) -> bool {
-        let key = Self::key(topic, id);
+        let key = topic_key(topic, id);
         let before = self.0.len();
         if !is_idle {
             self.0.retain(|idle| Some(idle) != key.as_ref());
@@ -80,9 +86,84 @@ impl IdleTopics {
         }
         self.0.len() != before
     }
+}
 
-    fn key(topic: &TopicName, id: Option<TopicId>) -> Option<String> {
-        Some(hash(&format!("{topic} {}", id?)))
+/// A copy of what the marks of grown topics say about placement, oldest first. A tool that sets a
+/// topic's offsets erases its marks.
+#[derive(Debug, Default)]
+pub(super) struct GrownTopics(Vec<GrownTopic>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct GrownTopic {
+    key: String,
+    first_count: NonZeroU32,
+    partitioner: Option<Partitioner>,
+}
+
+impl GrownTopics {
+    pub(super) fn read(mark: Option<&str>) -> Self {
+        let items = mark.and_then(|mark| field(mark, "grown=")).into_iter();
+        let topics = items.flat_map(|list| list.split(',')).filter_map(|item| {
+            let mut parts = item.split(':');
+            Some(GrownTopic {
+                key: parts.next()?.to_owned(),
+                first_count: parts.next()?.parse().ok()?,
+                partitioner: parts.next().and_then(Partitioner::named),
+            })
+        });
+        Self(topics.collect())
+    }
+
+    /// Gives a new mark the placement that its topic has had.
+    pub(super) fn restore(&self, topic: &TopicName, mark: &mut CopyMark) {
+        let key = topic_key(topic, mark.topic);
+        if let Some(grown) = self.0.iter().find(|grown| Some(&grown.key) == key.as_ref()) {
+            mark.first_count = grown.first_count;
+            mark.partitioner = grown.partitioner;
+        }
+    }
+
+    /// Returns whether that is a change.
+    pub(super) fn set(&mut self, topic: &TopicName, mark: &CopyMark) -> bool {
+        let Some(key) = topic_key(topic, mark.topic) else {
+            return false;
+        };
+        let grown = GrownTopic {
+            key,
+            first_count: mark.first_count,
+            partitioner: mark.partitioner,
+        };
+        if self.0.contains(&grown) {
+            return false;
+        }
+        self.0.retain(|other| other.key != grown.key);
+        self.0.push(grown);
+        true
+    }
+
+    /// Adds as many of the latest topics to a stored list as fit into `limit`.
+    pub(super) fn added_to(&self, list: String, limit: usize) -> String {
+        let mut items = Vec::new();
+        let mut length = list.len() + GROWN.len();
+        for grown in self.0.iter().rev() {
+            let by = grown.partitioner.map(|by| format!(":{}", by.name()));
+            let item = format!(
+                "{}:{}{}",
+                grown.key,
+                grown.first_count,
+                by.unwrap_or_default()
+            );
+            length += item.len() + 1;
+            if length > limit {
+                break;
+            }
+            items.push(item);
+        }
+        if items.is_empty() {
+            list
+        } else {
+            format!("{list}{GROWN}{}", joined(items.iter().rev()))
+        }
     }
 }
 
@@ -144,8 +225,9 @@ pub(super) fn write<'a>(
         .find(|text| text.len() <= limit)
 }
 
-/// A stored list, in its short form if it exceeds `limit`.
+/// A stored list without its grown topics, in its short form if it exceeds `limit`.
 pub(super) fn shortened(mark: &str, limit: usize) -> String {
+    let mark = mark.split_once(GROWN).map_or(mark, |(list, _)| list);
     match mark.split_once(" in=") {
         Some((short, _)) if mark.len() > limit => short.to_owned(),
         Some(_) | None => mark.to_owned(),
@@ -201,6 +283,10 @@ fn digest(list: &TopicList) -> String {
     let include = sorted(&list.include);
     let exclude = sorted(&list.exclude);
     hash(&format!("{include} {exclude}"))
+}
+
+fn topic_key(topic: &TopicName, id: Option<TopicId>) -> Option<String> {
+    Some(hash(&format!("{topic} {}", id?)))
 }
 
 fn hash(text: &str) -> String {

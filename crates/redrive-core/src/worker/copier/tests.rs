@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::sources::{TopicList, TopicPattern};
 use crate::state::deferred::BackloggedTopics;
+use crate::state::repartition::Partitioner;
 use crate::time::Timestamp;
 
 type Place = (TopicName, Partition);
@@ -12,6 +13,7 @@ type Place = (TopicName, Partition);
 struct World {
     list: TopicList,
     list_bytes: Option<usize>,
+    placement: Option<Placement>,
     /// The id of each topic and the log ends of its partitions.
     logs: BTreeMap<TopicName, (u8, Vec<i64>)>,
     offline: BTreeSet<TopicName>,
@@ -84,7 +86,10 @@ impl World {
 
     fn start(&mut self) -> Copier {
         self.fetches.clear();
-        let sources = Sources::new(self.list.clone(), "sources");
+        let sources = Sources {
+            placement: self.placement.unwrap_or(Placement::Key),
+            ..Sources::new(self.list.clone(), "sources")
+        };
         let settings = CopierSettings {
             sources: Arc::new(sources),
             input: name("input"),
@@ -272,6 +277,33 @@ fn an_offset_from_a_tool_is_reported_unless_it_can_skip_nothing() {
     }
     assert_eq!(world.resets, [(Partition(0), Offset(2))]);
     assert_eq!(world.copied("a"), [(0, 1), (0, 0), (0, 1)]);
+}
+
+#[test]
+fn a_reset_of_all_offsets_of_a_grown_topic_keeps_its_placement() {
+    let mut world = World::of(&["a"]);
+    world.placement = Some(Placement::SourcePartition);
+    world.set("a", &[1, 1]);
+    world.run();
+    for stored in world.offsets.values_mut() {
+        stored.metadata = stored.metadata.replace("of=2", "of=2 by=java");
+    }
+    world.copier = None;
+    world.set("a", &[1, 1, 1]);
+    world.run();
+
+    world.reset("a", 0);
+    let from_tool = world.offsets[&(name("a"), Partition(0))].clone();
+    for partition in [1, 2].map(Partition) {
+        world
+            .offsets
+            .insert((name("a"), partition), from_tool.clone());
+    }
+    world.run();
+
+    let mark = CopyMark::read(&world.offsets[&(name("a"), Partition(2))].metadata).unwrap();
+    assert_eq!(mark.first_count.get(), 2);
+    assert_eq!(mark.partitioner, Some(Partitioner::Java));
 }
 
 #[test]
