@@ -107,6 +107,7 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         open,
         breaker_off,
         since: at,
+        outage,
         gauges,
         hung,
         calls,
@@ -127,6 +128,10 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
             format!("{name}  {}  breaker {breaker}{gauges}", named(tasks)),
         );
         line("", used(calls));
+        if *outage {
+            let text = "outage: no record is exhausted until a call succeeds";
+            line("", text.to_owned());
+        }
         if let Some(hung) = hung {
             let age = span(hung.oldest_seconds);
             let text = match hung.calls {

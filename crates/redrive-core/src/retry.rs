@@ -148,6 +148,12 @@ pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timest
     schedule(policy, policy.schedule.tiers().next(), now, deadline_at)
 }
 
+/// A handler's `Retry-After`, unless not even a first attempt could wait that long before its deadline.
+/// Such a value is more likely in another unit, and must not cancel the retry schedule.
+pub fn plausible_wait(policy: &Policy, asked: Option<Duration>) -> Option<Duration> {
+    asked.filter(|asked| asked.saturating_add(policy.handler_timeout) < policy.deadline)
+}
+
 /// Returns the maximum number of attempts for a record that keeps failing this way.
 pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
     policy
@@ -196,7 +202,8 @@ fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(Tie
         .take(usize::try_from(attempt.max(1)).unwrap_or(usize::MAX))
         .last();
     let (_, delay) = scheduled?;
-    let Some(asked) = failure.retry_after.filter(|asked| *asked > delay) else {
+    let asked = plausible_wait(policy, failure.retry_after);
+    let Some(asked) = asked.filter(|asked| *asked > delay) else {
         return scheduled;
     };
     let fitting = tiers().find(|(_, delay)| *delay >= asked);

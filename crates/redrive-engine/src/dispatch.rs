@@ -15,10 +15,11 @@ use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::position::{Epoch, Partition};
 use redrive_core::state::FailedRetries;
 use redrive_core::state::commit_mark::CommitMark;
+use redrive_core::state::recovery::ServerSet;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::Batch;
 use redrive_core::worker::calls::CallCounts;
-use redrive_core::worker::event::Restored;
+use redrive_core::worker::event::{Report, Restored};
 use redrive_core::worker::isolation::{IsolationGrant, IsolationRequest};
 use redrive_core::worker::party::Party;
 use redrive_core::worker::status::WorkerStatus;
@@ -57,6 +58,7 @@ mod isolation;
 pub(crate) mod job_slots;
 mod limits;
 mod lookahead;
+mod outage;
 mod outcome;
 mod party;
 mod postponement;
@@ -82,6 +84,8 @@ pub(crate) struct Dispatcher {
     /// The destination of the last queued call. They take turns.
     last_served: DestinationId,
     breaker_report: BreakerReport,
+    /// The destinations in an outage, as the tasks store them for their next owners.
+    outage: ServerSet,
     pub(crate) turns: Turns,
     /// `None` if each call carries one record.
     batches: Option<Batches>,
@@ -121,6 +125,7 @@ impl Dispatcher {
             destinations,
             last_served: DestinationId::default(),
             breaker_report: BreakerReport::default(),
+            outage: ServerSet::default(),
             batches: policy.batch.map(Batches::new),
             lookahead: Lookahead::default(),
             postponements: Postponements::default(),
@@ -282,6 +287,28 @@ impl Dispatcher {
         std::mem::replace(cx.is_blocked_by_breaker, stalled) != stalled
     }
 
+    /// Reports the start and the end of an outage, and has every task commit it.
+    pub(crate) fn refresh_outage(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) {
+        let outage = if self.has_breaker() {
+            self.destinations.in_outage()
+        } else {
+            ServerSet::default()
+        };
+        let before = std::mem::replace(&mut self.outage, outage);
+        if before == outage {
+            return;
+        }
+        if before.is_empty() {
+            cx.outbox.report(Report::OutageStarted);
+        } else if outage.is_empty() {
+            cx.outbox.report(Report::OutageEnded);
+        }
+        for task in tasks.iter_mut() {
+            task.dispatch.recovery.outage = outage;
+            cx.outbox.mark_dirty(task.partition);
+        }
+    }
+
     /// Takes over the recovery data and the job slots that the previous owner of a task has committed.
     pub(crate) fn restore_task(
         &mut self,
@@ -290,6 +317,9 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) {
         recovery::restore(task, found, cx);
+        let inherited = task.dispatch.recovery.committed.outage;
+        self.destinations.inherit_outage(inherited);
+        task.dispatch.recovery.outage = self.outage;
         task.dispatch.job_slots =
             JobSlots::restore(std::mem::take(&mut found.job_slots), cx.policy);
         if task.dispatch.is_isolated() {
@@ -479,6 +509,7 @@ impl Dispatcher {
         WorkerStatus {
             breaker: self.breaker_report.state(),
             since: self.breaker_report.reported_at(),
+            has_outage: !self.outage.is_empty(),
             rate: self.limits.bucket().rate(),
             tokens: self.limits.bucket().tokens(now),
             calls: self.limits.usage().total(),

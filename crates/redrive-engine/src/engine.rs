@@ -389,6 +389,7 @@ fn advance(assignment: &mut Assignment, cx: &mut Context<'_>) {
             committer,
             ..
         } = assignment;
+        dispatcher.refresh_outage(tasks, cx);
         if dispatcher.refresh_breaker(cx) {
             gap::update_all_clocks(tasks, cx);
         }

@@ -646,6 +646,8 @@ impl Reporter {
             | Report::Answered { .. }
             | Report::KeysExpired { .. }
             | Report::Breaker(_)
+            | Report::OutageStarted
+            | Report::OutageEnded
             | Report::Pause { .. }
             | Report::CrashIsolationStarted { .. }
             | Report::CrashIsolationEnded { .. }

@@ -67,6 +67,7 @@ pub fn next_poll(
 ) -> Option<(TierIndex, Timestamp)> {
     let left = deadline_at.map_or(policy.deadline, |at| at.since(now));
     let interval = policy.schedule.delay(TierIndex(0))?;
-    let wait = retry_after.unwrap_or_default().min(left).max(interval);
+    let asked = retry::plausible_wait(policy, retry_after);
+    let wait = asked.unwrap_or_default().min(left).max(interval);
     Some((retry::hop(&policy.schedule, wait)?, now.plus(wait)))
 }

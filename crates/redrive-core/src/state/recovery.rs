@@ -6,10 +6,11 @@ use std::fmt;
 use crate::record::position::Offset;
 use crate::time::Monotonic;
 
-/// The part of a commit mark that describes calls whose results may never be committed.
+/// The part of a commit mark that describes the owner's calls: those whose results may never be
+/// committed, and the servers that fail all of them.
 ///
 /// Records are identified by source offset. The text form omits default fields:
-/// ` starts=6 doubt=512 doubt-held=90 suspect=17 accused=17`.
+/// ` starts=6 doubt=512 doubt-held=90 suspect=17 accused=17 outage=1`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryInfo {
     /// The number of consecutive owners that may have crashed on one of the task's records.
@@ -23,6 +24,33 @@ pub struct RecoveryInfo {
     pub suspect: Option<Offset>,
     /// Evidence from an earlier owner that crashed with a suspect.
     pub crash_evidence: Option<CrashEvidence>,
+    /// The servers for which no record is exhausted until a call succeeds.
+    pub outage: ServerSet,
+}
+
+/// Servers of a handler, by their index. Beyond 16 servers, several share a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ServerSet(u16);
+
+impl ServerSet {
+    pub const fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub const fn contains(self, server: usize) -> bool {
+        self.0 & Self::bit(server) != 0
+    }
+
+    const fn bit(server: usize) -> u16 {
+        1 << (server % 16)
+    }
+}
+
+impl FromIterator<usize> for ServerSet {
+    fn from_iter<I: IntoIterator<Item = usize>>(servers: I) -> Self {
+        let bits = servers.into_iter().map(Self::bit);
+        Self(bits.fold(0, |set, bit| set | bit))
+    }
 }
 
 /// Evidence that a record crashes the process.
@@ -65,6 +93,7 @@ impl RecoveryInfo {
             "suspect" => self.suspect = offset,
             "accused" => self.crash_evidence = offset.map(CrashEvidence::CrashedOnce),
             "lethal" => self.crash_evidence = offset.map(CrashEvidence::CrashedTwice),
+            "outage" => self.outage = ServerSet(u16::from_str_radix(value, 16).ok()?),
             _ => return None,
         }
         Some(())
@@ -78,6 +107,9 @@ impl fmt::Display for RecoveryInfo {
         }
         if self.in_doubt_count > 0 {
             write!(f, " doubt={}", self.in_doubt_count)?;
+        }
+        if !self.outage.is_empty() {
+            write!(f, " outage={:x}", self.outage.0)?;
         }
         self.in_doubt_held_end
             .iter()
@@ -115,6 +147,8 @@ pub struct RecoveryState {
     pub progressed_at: Option<Monotonic>,
     /// The record that is, or will be, handled in isolation.
     pub suspect: Option<Offset>,
+    /// The servers that the worker takes to be in an outage.
+    pub outage: ServerSet,
 }
 
 /// Whether the commit mark records that this owner calls the handler.

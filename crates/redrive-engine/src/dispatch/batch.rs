@@ -329,7 +329,7 @@ pub(super) fn is_split(
         return true;
     }
     let classified = classify(&policy.failure.rules, failure);
-    let wait = failure.retry_after.unwrap_or_default();
+    let wait = retry::plausible_wait(policy, failure.retry_after).unwrap_or_default();
     let is_repeatable = matches!(failure.cause, Cause::Status { .. })
         && failure.had_no_effect()
         && wait <= MAX_SPLIT_WAIT

@@ -10,6 +10,7 @@ use redrive_core::record::class::Class;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::{input, job};
 use redrive_core::retry::job::JobStatus;
+use redrive_core::retry::plausible_wait;
 use redrive_core::state::job_slots::JobSlotId;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::{BatchResult, OutcomeScope, is_split_after};
@@ -369,7 +370,7 @@ impl Dispatcher {
                 let wait = if is_refusal {
                     None
                 } else {
-                    failure.retry_after
+                    plausible_wait(cx.policy, failure.retry_after)
                 };
                 // It needs another turn of its tenant.
                 let wait = wait.or(self.turns.has_tenants().then_some(Duration::ZERO));

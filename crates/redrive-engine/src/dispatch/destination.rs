@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
 use redrive_core::record::envelope::Envelope;
+use redrive_core::state::recovery::ServerSet;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::{BreakerState, Trip};
 
 use super::breaker::{Breaker, Signal};
 use super::concurrency::{ConcurrencyLimiter, NextCall, Purpose};
+use super::outage::Outage;
 use super::scheduler::Scheduler;
 use crate::call::{CallKind, DestinationId, DestinationTicket};
 
@@ -31,6 +33,7 @@ pub(super) struct Destinations {
 #[derive(Debug)]
 pub(super) struct Destination {
     pub(super) breaker: Breaker,
+    pub(super) outage: Outage,
     /// `None` if the concurrency limit is fixed.
     pub(super) limiter: Option<ConcurrencyLimiter>,
     pub(super) scheduler: Scheduler,
@@ -62,6 +65,7 @@ impl Destinations {
         let adapts = policy.adaptive_concurrency && !policy.handler_timeout.is_zero();
         let destination = |_| Destination {
             breaker: Breaker::new(policy.breaker_counts),
+            outage: Outage::default(),
             limiter: if adapts {
                 ceiling.map(|ceiling| ConcurrencyLimiter::new(ceiling, policy.handler_timeout))
             } else {
@@ -142,6 +146,18 @@ impl Destinations {
         let states = self.iter().map(|destination| destination.breaker.state());
         let worst = states.min_by_key(|state| (!state.is_open(), *state == BreakerState::Closed));
         worst.unwrap_or_default()
+    }
+
+    /// The destinations whose [`Outage`] is ongoing.
+    pub(super) fn in_outage(&self) -> ServerSet {
+        let ongoing = self.ids().filter(|id| self.get(*id).outage.is_ongoing());
+        ongoing.map(|id| id.0).collect()
+    }
+
+    pub(super) fn inherit_outage(&mut self, servers: ServerSet) {
+        for id in self.ids().filter(|id| servers.contains(id.0)) {
+            self.get_mut(id).outage.inherit();
+        }
     }
 
     pub(super) fn has_queued(&self) -> bool {

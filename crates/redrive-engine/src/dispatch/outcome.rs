@@ -160,7 +160,15 @@ impl OutcomeHandler<'_> {
             || breaker.is_failing() && destination.scheduler.has_new_records()
     }
 
+    /// Whether a failure must not exhaust its record.
+    fn is_in_outage(&self, pending: &ActiveDelivery) -> bool {
+        let outage = &self.destinations.get(pending.destination).outage;
+        self.limits.has_breaker() && outage.covers(pending.started_at)
+    }
+
     fn count_success(&mut self, pending: &ActiveDelivery, cx: &Context<'_>) {
+        let destination = self.destinations.get_mut(pending.destination);
+        destination.outage.record_success(cx.now.mono);
         self.counts.succeeded += 1;
         if let Some(started) = pending.started_at
             && pending.executions == 1
@@ -348,6 +356,7 @@ impl OutcomeHandler<'_> {
         if was_pending
             && life.executions >= cx.policy.schedule.most_attempts().saturating_mul(most)
             && !self.preserves_attempts(pending, cx.now.mono)
+            && !self.is_in_outage(pending)
         {
             let verdict = Verdict {
                 class: Class::Unknown,
@@ -420,7 +429,11 @@ impl OutcomeHandler<'_> {
         cx: &Context<'_>,
     ) {
         self.failing_keys.record_failure(pending.key);
-        if let Some(wait) = failure.retry_after {
+        if !matches!(verdict.class, Class::Permanent | Class::Poison) {
+            let destination = self.destinations.get_mut(pending.destination);
+            destination.outage.record_failure(pending);
+        }
+        if let Some(wait) = retry::plausible_wait(cx.policy, failure.retry_after) {
             self.turns.retry_after(pending, wait, cx.now.mono);
         }
         if failure.cause == Cause::Cut {
@@ -505,9 +518,23 @@ impl OutcomeHandler<'_> {
                 };
             }
         }
+        let exhausted = Step::DeadLetter(Reason::Exhausted);
+        let mut next = after(attempt);
+        let is_repeated = next == exhausted && self.is_in_outage(pending);
+        if is_repeated {
+            // It repeats the last step of its schedule, which a rule may have shortened.
+            let earlier = (1..=life.attempt.min(cx.policy.schedule.most_attempts())).rev();
+            next = earlier
+                .map(after)
+                .find(|step| *step != exhausted)
+                .unwrap_or(next);
+        }
         AttemptEnd {
-            attempts_used: attempt,
-            next: after(attempt),
+            attempts_used: match next {
+                Step::Tier { .. } if is_repeated => life.attempt,
+                Step::Tier { .. } | Step::DeadLetter(_) => attempt,
+            },
+            next,
         }
     }
 

@@ -40,6 +40,7 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
     let ends_cleanly = is_ending && task.dispatch.in_flight() == 0;
     let mut info = RecoveryInfo {
         suspect: state.suspect,
+        outage: state.outage,
         ..state.inherited
     };
     // A rebalance proves nothing: processes that crash in turn cause many of them.

@@ -42,6 +42,8 @@ pub struct Heartbeat {
     /// Whether a circuit breaker is configured.
     pub has_breaker: Option<bool>,
     pub since: Option<i64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub outage: bool,
     pub calls: Calls,
     #[serde(flatten)]
     pub gauges: Gauges,
@@ -126,6 +128,10 @@ pub struct WorkerReport {
     /// Whether no circuit breaker is configured. `breaker` is then `closed`.
     pub breaker_off: bool,
     pub since: Option<i64>,
+    /// Present if so many calls in a row have failed that the worker exhausts no record.
+    #[serde(skip_serializing_if = "is_default")]
+    #[schema(required = false)]
+    pub outage: bool,
     /// The OpenAPI document takes these fields from the table of gauges.
     #[serde(flatten, serialize_with = "serialize_reported")]
     #[schema(ignore)]
@@ -151,6 +157,7 @@ impl WorkerReport {
             breaker_off: heartbeat.has_breaker == Some(false)
                 && heartbeat.breaker == BreakerState::Closed.as_str(),
             since: heartbeat.since,
+            outage: heartbeat.outage,
             gauges: heartbeat.gauges,
             hung: heartbeat.hung,
             calls: heartbeat.calls.clone(),
@@ -206,6 +213,7 @@ impl From<&Stats> for Heartbeat {
             open: status.breaker.is_open(),
             has_breaker: stats.gauges.breaker_configured.map(|value| value != 0),
             since: status.since.map(Timestamp::as_millis),
+            outage: status.has_outage,
             calls: Calls {
                 rate: status.rate,
                 tokens: status.rate.and(Some(status.tokens)),

@@ -95,7 +95,15 @@ pub(super) fn assess(lag: &mut PipelineLag) {
 fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> Option<Incident> {
     let command = |words: &str| format!("redrive {words} --pipeline {}", lag.pipeline);
     let open = (dead_letters > 0).then(|| counted(dead_letters, "open dead letter"));
-    if failing.is_none() && !lag.nothing_succeeds {
+    // A worker that has just inherited an outage has no calls to report.
+    let has_outage = lag
+        .workers
+        .iter()
+        .any(|worker| worker.outage && !worker.tasks.is_empty())
+        && lag
+            .total
+            .is_none_or(|total| total.due > 0 || total.waiting > 0);
+    if failing.is_none() && !lag.nothing_succeeds && !has_outage {
         return Some(Incident {
             kind: IncidentKind::DeadLetters,
             reason: open?,
@@ -113,15 +121,20 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
         .and_then(|failure| failure.detail.as_deref());
     let is_poll = detail.is_some_and(|detail| detail.starts_with("poll: "));
     let noun = if is_poll { "poll" } else { "call" };
-    let mut reason = failing.map_or_else(
-        || format!("no {noun}s are succeeding"),
-        |calls| failed_calls(calls, noun),
-    );
+    let mut reason = match failing {
+        Some(calls) => failed_calls(calls, noun),
+        None if lag.nothing_succeeds => format!("no {noun}s are succeeding"),
+        None => "the last calls to a server failed".to_owned(),
+    };
     reason.extend(
         lag.failure
             .as_ref()
             .map(|failure| format!(": {}", failure.summary)),
     );
+    // An open circuit breaker has its own finding.
+    if has_outage && !lag.workers.iter().any(|worker| worker.open) {
+        reason.push_str("; no record is exhausted until a call succeeds");
+    }
     reason.extend(open.map(|open| format!("; {open}")));
     let is_final = |class: &str| matches!(class.parse(), Ok(Class::Permanent | Class::Poison));
     let retried = lag

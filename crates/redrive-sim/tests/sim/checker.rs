@@ -21,6 +21,7 @@ mod jobs;
 mod journal;
 mod loss;
 mod origins;
+mod outage;
 mod overtaking;
 mod positions;
 mod rejections;
@@ -43,7 +44,7 @@ use redrive_core::state::commit_mark::{CommitMark, Parking, ResumeState};
 use redrive_core::state::deferred::BackloggedTopics;
 use redrive_core::state::guard::Version;
 use redrive_core::state::job_slots::JobSlotId;
-use redrive_core::state::recovery::RecoveryInfo;
+use redrive_core::state::recovery::{RecoveryInfo, ServerSet};
 use redrive_core::worker::event::{Target, Transaction};
 use redrive_core::worker::invariant::{Breach, Invariant};
 
@@ -209,6 +210,7 @@ pub(crate) struct Checker {
     overtaking: Overtaking,
     strict: StrictOrder,
     backlogs: backlog::Backlogs,
+    pub(crate) outages: outage::Outages,
     cases: Cases,
     failures: Failures,
     /// The slots in the state topic, each with its task.
@@ -237,8 +239,8 @@ pub(crate) struct Checker {
     has_renames: bool,
     /// Skips the checks that read all open records after every commit.
     pub(crate) skips_scans: bool,
-    /// The backlogged topics and the order of the retries in the last transaction of each owner.
-    last_marks: BTreeMap<Ownership, (BackloggedTopics, Option<Parking>)>,
+    /// The backlogged topics, the order of the retries and the outage in the last transaction of each owner.
+    last_marks: BTreeMap<Ownership, (BackloggedTopics, Option<Parking>, ServerSet)>,
 }
 
 pub(super) fn broken<T>(id: Invariant, detail: String) -> Result<T, Breach> {
@@ -287,6 +289,7 @@ impl Checker {
             has_renames: !plan.renames().is_empty(),
             skips_scans: false,
             last_marks: BTreeMap::new(),
+            outages: outage::Outages::default(),
             recommitted: BTreeMap::new(),
             restored: BTreeMap::new(),
             opened: BTreeMap::new(),
@@ -395,9 +398,11 @@ impl Checker {
             changes |= source
                 .is_some_and(|known| BackloggedTopics::read(&known.metadata) != task.backlogged);
             // The group may not show the previous transaction's metadata yet.
-            let current = (task.backlogged.clone(), task.mark.parking);
+            let outage = task.mark.recovery.outage;
+            let current = (task.backlogged.clone(), task.mark.parking, outage);
             let previous = self.last_marks.insert(holding, current.clone());
             changes |= previous.is_some_and(|previous| previous != current);
+            self.outages.was_marked |= !task.mark.recovery.outage.is_empty();
             // Another client has overwritten the count of deferred records, or the loss.
             changes |= mark.is_none() && (task.mark.deferred.is_some() || task.mark.lost.is_some());
             // An owner commits before its first call, even if nothing changed since the previous

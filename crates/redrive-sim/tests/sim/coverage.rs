@@ -108,6 +108,8 @@ fn of_report(report: &Report) -> Vec<Situation> {
         Report::KeysExpired { .. } => vec![Situation::Swarm("forgotten")],
         Report::CrashIsolationStarted { .. }
         | Report::CrashIsolationEnded { .. }
+        | Report::OutageStarted
+        | Report::OutageEnded
         | Report::HeldLimitCleared { .. }
         | Report::RetriesMissing { .. }
         | Report::HeldLost { .. }

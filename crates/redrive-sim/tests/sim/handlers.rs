@@ -22,6 +22,9 @@ use super::world::{Step, WorkerStep, World};
 /// The steps after which a swarm seed with contiguous versions gets no more long `Retry-After`.
 const LONG_RUN_STEPS: u64 = 300_000;
 
+/// How often a record that always fails repeats its last attempt in an outage.
+const EXTRA_ROUNDS: u32 = 5;
+
 impl World {
     pub(crate) fn handle(&mut self, slot: usize, delivery: Delivery) {
         let process = self.slots[slot].process();
@@ -77,12 +80,25 @@ impl World {
         if let Some(failure) = self.far_retry(delivery) {
             return (failure, takes);
         }
+        if matches!(outcome, Outcome::Failed(_)) && self.has_outlasted_schedule(delivery) {
+            return (source::failed(Cause::status(422), None), takes);
+        }
         if let Outcome::Failed(failure) = &mut outcome
             && let Some(longest) = self.longest_retry_after()
         {
             failure.retry_after = failure.retry_after.map(|wait| wait.min(longest));
         }
         (outcome, takes)
+    }
+
+    /// Once only failing records are left, they look like an outage, and would repeat their last tier for a
+    /// day. The handler rejects them after some rounds instead.
+    fn has_outlasted_schedule(&self, delivery: &Delivery) -> bool {
+        let policy = &self.plan.policy;
+        let most = (policy.schedule.most_attempts() + EXTRA_ROUNDS) * policy.in_place.executions;
+        self.checker.outages.was_marked
+            && self.now > self.plan.faults_end
+            && delivery.envelope.life.executions >= most
     }
 
     /// Each version of a key may get a long `Retry-After`, one after another. Meanwhile the versions

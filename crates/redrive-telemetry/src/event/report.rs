@@ -64,6 +64,17 @@ pub fn reported(t: &Telemetry, report: &Report, now: Monotonic) {
             debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
         }
         Report::Breaker(state) => log_breaker(t, *state),
+        Report::OutageStarted => warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            hint = "check the handler and its dependencies",
+            "calls keep failing: records are retried until a call succeeds or their deadline ends"
+        ),
+        Report::OutageEnded => info!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            "the retry schedule applies again"
+        ),
         Report::Pause {
             partition,
             pause: Some(pause),

@@ -80,6 +80,10 @@ pub enum Report {
     },
     /// The worker's circuit breaker changed state.
     Breaker(BreakerState),
+    /// So many calls in a row have failed that no record is exhausted.
+    OutageStarted,
+    /// Records are exhausted again.
+    OutageEnded,
     /// A task was paused or resumed.
     Pause {
         /// The task's partition.

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::after;
 use crate::lag::calls::{CallHistory, most_frequent, total};
 use crate::lag::exposition::Exposition;
-use crate::lag::heartbeat::{CallSummary, Heartbeat};
+use crate::lag::heartbeat::{CallSummary, Heartbeat, WorkerReport};
 use crate::lag::incident::IncidentKind;
 use crate::lag::report::{Cases, Lag, PipelineLag};
 use crate::lag::state::{PipelineState, StateInputs, judge};
@@ -320,6 +320,20 @@ fn a_worker_that_keeps_up_by_retrying_every_record_is_failing() {
         (PipelineState::Waiting, true)
     );
     assert_eq!(lag.next, "redrive pending ls --pipeline pay");
+}
+
+#[test]
+fn an_inherited_outage_is_an_incident_while_retries_wait() {
+    let incident = |steps| {
+        let mut lag = after(steps).lag;
+        let heartbeat = serde_json::from_value(json!({ "outage": true })).unwrap();
+        lag.workers = vec![WorkerReport::new("0/0", vec![0], &heartbeat)];
+        judge(&mut lag, &StateInputs::default());
+        lag.incident.map(|incident| incident.reason)
+    };
+    let reason = incident("write retry.2d 5 0, wait 2").unwrap();
+    assert!(reason.ends_with("no record is exhausted until a call succeeds"));
+    assert_eq!(incident("wait 2"), None);
 }
 
 #[test]

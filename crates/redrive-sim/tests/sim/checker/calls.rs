@@ -37,6 +37,7 @@ pub(super) struct Call {
     /// Its latest execution has failed together with the other records of a batch.
     has_shared_failure: bool,
     key: Option<Vec<u8>>,
+    root: Option<RecordOrigin>,
 }
 
 impl Call {
@@ -162,6 +163,7 @@ impl Checker {
         let is_reevaluated =
             |checker: &Self| checker.may_be_reevaluated(cluster, source, key.clone());
         self.once(holding, slot, delivery, is_reevaluated)?;
+        self.calls.entry(key_of(process, id)).or_default().root = root;
         self.check_single_replay(holding, stored)?;
         self.tenant_calls.start(slot, delivery)?;
         self.one_per_key(holding, delivery, is_reevaluated)
@@ -340,6 +342,11 @@ impl Checker {
         outcome: &Outcome,
     ) {
         if let Some(call) = self.calls.get_mut(&key_of(process, id)) {
+            if let Some(root) = call.root {
+                let holding = (process, id.partition.0, id.epoch);
+                self.outages
+                    .on_response(holding, root, call.key.as_deref(), outcome);
+            }
             call.answer = Some(match outcome {
                 Outcome::Done(_) => HandlerResponse::Done,
                 Outcome::Failed(failure) if failure.retry_after.is_some() => {

@@ -135,8 +135,8 @@ impl Checker {
             + i64::from(
                 answer.is_some_and(|answer| answer != HandlerResponse::Pending || is_given_up),
             );
-        // While the circuit breaker is open, a record keeps its position in the retry schedule. A
-        // record that ends at the limiter may not have been executed.
+        // While the circuit breaker is open, or all calls fail, a record keeps its position in the retry
+        // schedule. A record that ends at the limiter may not have been executed.
         let counts_outages = self.breaker_counts == BreakerCounts::Outages;
         let may_be_probe =
             (self.policy.limits.breaker.is_some() || self.policy.tenants.is_some()) && before > 0;
@@ -361,6 +361,10 @@ impl Checker {
         {
             let detail = format!("{source:?} is exhausted after {attempt} attempts of {most}");
             return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
+        }
+        if reason == Some("exhausted") && answer.is_some() {
+            let holding = by.holding(consumed.place.partition);
+            self.outages.check_exhausted(holding, source, by.policy)?;
         }
         if reason.is_none() || lineage::text(headers, "redrive-class").is_none() {
             return broken(

@@ -119,6 +119,7 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
             // The hash of a trace does not depend on state that its pipeline cannot have.
             let found = format!("{found:?}").replace(" offsets: None,", "");
             let found = found.replace(" has_unordered_retries: false,", "");
+            let found = found.replace(", outage: ServerSet(0)", "");
             // `note_restored` logs the finished offsets.
             let (found, _) = found.split_once(", finished: RestoredFinished").unwrap();
             write!(f, "Restored p{partition} e{} {found}", epoch.0)

@@ -5,6 +5,7 @@ mod capacity;
 mod crash;
 mod handler;
 mod measurement;
+mod outage;
 mod partial_failure;
 mod protection;
 mod run;

@@ -268,10 +268,14 @@ fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(
     };
     for line in with.lines(&plan.policy.order) {
         let determined = determined(plan, &line, without);
-        for &(root, _) in &line {
+        for &(root, record) in &line {
             let with = fate(with, root);
             let without = fate(without, root);
-            if with != without && !Exemption::FateOfRace.covers(!determined.contains(&root)) {
+            // The handler rejects a record that always fails, if an outage keeps it from being exhausted.
+            let last = planned_failure(plan, root, (&record.headers, record.timestamp), u32::MAX);
+            let is_dead = |fate: &Option<Fate>| matches!(fate, Some(Fate::Dead(reason)) if reason == "exhausted" || reason == "http-422");
+            let is_same = with == without || last.is_some() && is_dead(&with) && is_dead(&without);
+            if !is_same && !Exemption::FateOfRace.covers(!determined.contains(&root)) {
                 return found(
                     "scheduling",
                     format!("{root:?} is {with:?} and {without:?}"),

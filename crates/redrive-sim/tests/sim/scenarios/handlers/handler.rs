@@ -89,6 +89,7 @@ impl Handler {
                 let start = self.scenario.outage_start();
                 (start..start + seconds * SECOND).contains(&now)
             }
+            Who::EveryoneAtOnce(seconds) => now < seconds * SECOND,
             Who::Calls(percent) => self.random.chance(percent),
             Who::ContendedCapacity(_, seconds)
                 if now < seconds * SECOND && self.random.chance(40) =>

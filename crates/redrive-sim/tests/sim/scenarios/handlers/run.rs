@@ -16,6 +16,7 @@ use crate::scenarios::{
     SECOND, check_end, compile, empty_plan, micros, record, run_until, source, start,
 };
 use crate::script::{Response, Script};
+use crate::world::Step;
 
 /// Runs until all good records have ended, or the retry schedule of the last one has.
 pub(crate) fn run(scenario: Scenario) -> Measurement {
@@ -64,6 +65,11 @@ fn measure(scenario: Scenario, until: u64, is_done: impl Fn(&Measured) -> bool) 
         let text = |number: usize| Some(Bytes::from(number.to_string()));
         let record = record(at, text(key), text(number), Vec::new());
         world.write_source(source(key as i32 % partitions), record);
+    }
+    if let Some(seconds) = scenario.killed_after {
+        run_until(&mut world, seconds * SECOND, is_done);
+        world.end_process(0);
+        world.after(Duration::from_secs(60), Step::Start(0));
     }
     run_until(&mut world, until, is_done);
     check_end(&world);

@@ -14,6 +14,8 @@ pub(crate) const WARM_UP: usize = 20;
 pub(crate) enum Who {
     /// All calls, for this many seconds after the warm-up.
     Everyone(u64),
+    /// All calls from the start, for this many seconds.
+    EveryoneAtOnce(u64),
     /// This percentage of the keys, on every attempt.
     Keys(u64),
     /// This many consecutive records out of every 100, on every attempt.
@@ -79,6 +81,8 @@ pub(crate) struct Scenario {
     pub(crate) keys: usize,
     pub(crate) workers: usize,
     pub(crate) partitions: usize,
+    /// The first worker is killed after this many seconds, and starts again a minute later.
+    pub(crate) killed_after: Option<u64>,
     /// The mean time of a successful call. Each takes 0.75 to 1.25 times that.
     pub(crate) latency: u64,
     pub(crate) failure_latency: u64,
@@ -107,6 +111,7 @@ impl Scenario {
             keys: usize::MAX,
             workers: 1,
             partitions: 3,
+            killed_after: None,
             latency: 50 * MS,
             failure_latency: 2 * MS,
             defaults: "",
