@@ -55,6 +55,20 @@
 {{- end -}}
 {{- end -}}
 
+{{/* The `handler.http.timeout` of a pipeline. Takes a list of the topology and the pipeline. */}}
+{{- define "redrive.timeout" -}}
+{{- $timeout := "30s" -}}
+{{- range $table := list (first . | dig "defaults" dict) (last .) -}}
+{{- $handler := $table.handler | default dict -}}
+{{- if and (kindIs "map" $handler) (kindIs "map" $handler.http) -}}
+{{- $timeout = dig "timeout" $timeout $handler.http -}}
+{{- else if $handler -}}
+{{- $timeout = "30s" -}}
+{{- end -}}
+{{- end -}}
+{{- $timeout -}}
+{{- end -}}
+
 {{/* The grace period. The defaults match redrive's. Requests to unreachable brokers can take 20 s more. */}}
 {{- define "redrive.gracePeriod" -}}
 {{- $topology := include "redrive.topology" . | fromToml -}}
@@ -62,10 +76,17 @@
 {{- $needed := 0 -}}
 {{- range $name, $pipeline := $topology.pipeline -}}
 {{- $sum := 0 -}}
-{{- range $key, $default := dict "drain" "35s" "transaction-timeout" "10s" -}}
+{{- range $key, $default := dict "drain" "" "transaction-timeout" "10s" -}}
 {{- $value := $default -}}
 {{- range $workers := list (dig "defaults" "workers" dict $topology) (dig "workers" dict $pipeline) -}}
 {{- $value = dig $key (dig (replace "-" "_" $key) $value $workers) $workers -}}
+{{- end -}}
+{{- if and (kindIs "string" $value) (not $value) -}}
+{{- $timeout := include "redrive.timeout" (list $topology $pipeline) | include "redrive.seconds" -}}
+{{- if not (or $timeout $given) -}}
+{{- fail (printf "terminationGracePeriodSeconds: `pipeline.%s.handler.http.timeout` in the topology is not a duration that the chart can parse; hint: write it like \"20s\", or set terminationGracePeriodSeconds" $name) -}}
+{{- end -}}
+{{- $value = printf "%ds" (max 35 (add (atoi $timeout) 5)) -}}
 {{- end -}}
 {{- $seconds := include "redrive.seconds" $value -}}
 {{- if not (or $seconds $given) -}}

@@ -25,6 +25,8 @@
 "terminationGracePeriodSeconds: 44 is less": {values: {terminationGracePeriodSeconds: 44}}
 "terminationGracePeriodSeconds: 29 is less than `drain` plus `transaction-timeout` in the topology (30 s)": {values: {terminationGracePeriodSeconds: 29, topology: "edition = '2'\n[pipeline.a]\nworkers.drain = '20s'"}}
 "terminationGracePeriodSeconds: `pipeline.a.workers.drain`": {values: {topology: "edition = 2\n[pipeline.a]\nworkers.drain.env = 'DRAIN'"}}
+"terminationGracePeriodSeconds: `pipeline.a.handler.http.timeout`": {values: {topology: "edition = 2\n[pipeline.a]\nhandler.http.timeout.env = 'TIMEOUT'"}}
+"terminationGracePeriodSeconds: 65 is less": {values: {terminationGracePeriodSeconds: 65, topology: "edition = 2\n[pipeline.a]\nhandler.http.timeout = '2m'"}}
 "hpa.enabled: cannot be combined": {values: {hpa: {enabled: true}, keda: {enabled: true}}}
 "hpa.minReplicas: 7 is greater": {values: {hpa: {enabled: true, minReplicas: 7}}}
 "keda.pipelines: the topology has no pipeline `order`": {values: {keda: {enabled: true, pipelines: [order]}}}

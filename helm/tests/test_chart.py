@@ -186,6 +186,24 @@ class Objects(unittest.TestCase):
         pod = render.pod(one(release("default"), "StatefulSet"))
         self.assertEqual(pod["spec"]["terminationGracePeriodSeconds"], 35 + 10 + 20)
 
+    def test_the_grace_period_follows_the_timeout_unless_drain_is_set(self):
+        slow = "defaults.handler.http.timeout = '2m'\n[pipeline.a]\n"
+        drains = {
+            slow + "source = 'a'": 125,
+            slow + "handler.http.url = 'http://a'": 125,
+            slow + "handler.http.timeout = '2s'": 35,
+            slow + "handler.rust.name = 'a'": 35,
+            slow + "workers.drain = '50s'": 50,
+            "[pipeline.a]\nsource = 'a'\n[pipeline.b.handler.http]\ntimeout = '1m30s'": 95,
+        }
+
+        def grace(topology):
+            workload = one(render.objects(render.text({"topology": f"edition = 2\n{topology}"})), "StatefulSet")
+            return render.pod(workload)["spec"]["terminationGracePeriodSeconds"]
+
+        with ThreadPoolExecutor() as pool:
+            self.assertEqual(list(pool.map(grace, drains)), [seconds + 10 + 20 for seconds in drains.values()])
+
     def test_every_spelling_of_a_duration_gives_the_same_grace_period(self):
         drains = {"1m30s": 90, "1.5 min": 90, "PT1M30S": 90, "1 minute, 29.1 SECONDS": 90, "0.01d": 864, "89001ms": 90}
 

@@ -3,7 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-pub(crate) mod rfc3339;
+pub mod delay;
+pub mod duration;
+pub mod timestamp;
+
+mod rfc3339;
 
 /// Milliseconds since the Unix epoch, as in Kafka record timestamps. Producers set these, so any
 /// value can occur, including negative ones.

@@ -4,9 +4,10 @@
 //! [`Topology::compile`](model::Topology::compile), which reports all problems in one pass. It
 //! never contacts a broker, so it does not check whether topics exist.
 
+pub use redrive_core::time::{duration, timestamp};
+
 pub mod code;
 pub mod diagnostic;
-pub mod duration;
 pub mod environment;
 pub mod model;
 
@@ -49,7 +50,6 @@ pub mod suggest;
 mod telemetry;
 mod tenants;
 pub mod text_file;
-pub mod timestamp;
 pub mod toml_size;
 mod topic_config;
 mod topics;

@@ -73,7 +73,7 @@ fn start_groups(
 fn start_at(field: &Field<'_>, text: &str) -> ParseResult<Start> {
     let cause = match timestamp::parse(text) {
         Ok(ParsedTimestamp::Exact(time)) => return Ok(Start::At(time)),
-        Ok(ParsedTimestamp::AssumingUtc(_)) => "it has no time zone; add `UTC` or an offset",
+        Ok(ParsedTimestamp::AssumingUtc(_)) => timestamp::NO_ZONE,
         Err(cause) => cause,
     };
     let message = format!("`{}` is not a point in time: {cause}", field.path);

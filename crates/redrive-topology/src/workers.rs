@@ -20,6 +20,9 @@ const RECOMMIT: Duration = Duration::from_hours(1);
 /// The broker default of `group.consumer.session.timeout.ms`.
 const BROKER_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
+/// The default `drain` is this much longer than the handler's `timeout`. The Helm chart has the same rule.
+const DRAIN_MARGIN: Duration = Duration::from_secs(5);
+
 /// The values of `static-membership`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StaticMembership {
@@ -95,11 +98,13 @@ pub(crate) fn read(
     // The calls of a tenant that hangs then leave room to read past its records.
     let for_tenants = TENANTS.field(pipeline).and(policy.concurrency).unwrap_or(0) * 2;
     let window = for_batches.max(for_tenants).max(WINDOW.default());
+    // A call that outlasts the drain overlaps with the next owner's call for the same key.
+    let drain = DRAIN.default().max(policy.handler_timeout + DRAIN_MARGIN);
     policy.flow = Flow {
         window: WINDOW.read_or(&section, window),
         batch: BATCH.read(&section),
         commit_interval: COMMIT_INTERVAL.read(&section),
-        drain: DRAIN.read(&section),
+        drain: DRAIN.read_or(&section, drain),
         revoke: session_timeout / 3,
         transaction_timeout,
         recommit: RECOMMIT,
@@ -177,7 +182,7 @@ table!(
     const DRAIN: Setting<Duration> = key(
         "drain",
         &Durations(Duration::ZERO..=Duration::from_hours(1)),
-        "How long a graceful shutdown or a rebalance waits for running calls: {min} to {max}. A rebalance allows at least a third of `session-timeout`. Keep it above the handler's `timeout`. Default: {default}.",
+        "How long a graceful shutdown or a rebalance waits for running calls: {min} to {max}. A rebalance allows at least a third of `session-timeout`. Default: {default}, and at least 5s more than the handler's `timeout`.",
     )
     .with_default("35s");
 

@@ -235,7 +235,7 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
         let [timeout, drain] = [policy.handler_timeout, policy.flow.drain].map(format_duration);
         warnings.push(format!(
             "`timeout` ({timeout}) is longer than `workers.drain` ({drain}): a shutdown or rebalance can abandon a running call, \
-             and the next owner then calls for the same key while it still runs; raise `drain` above `timeout`"
+             and the next owner then calls for the same key while it still runs; remove `drain`, so that it follows `timeout`"
         ));
     }
     if policy.topics_take_turns()

@@ -132,14 +132,22 @@ pipeline audit
 }
 
 #[test]
-fn a_timeout_that_is_longer_than_the_drain_time_gets_a_warning() {
+fn a_timeout_that_is_longer_than_a_written_drain_time_gets_a_warning() {
     let warns = |text: String| {
         checked(text.leak(), OutputFormat::Text)
             .1
             .contains("is longer than `workers.drain`")
     };
-    assert!(warns(SHOP.replace("\"2s\"", "\"36s\"")));
-    assert!(!warns(SHOP.replace("\"2s\"", "\"35s\"")));
+    let slow = SHOP.replace("\"2s\"", "\"36s\"");
+    let with_drain = |drain| {
+        slow.replace(
+            "app = \"shop\"",
+            &format!("app = \"shop\"\ndefaults.workers.drain = '{drain}'"),
+        )
+    };
+    assert!(warns(with_drain("35s")));
+    assert!(!warns(with_drain("36s")));
+    assert!(!warns(slow));
 }
 
 #[test]

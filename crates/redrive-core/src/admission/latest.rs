@@ -10,6 +10,7 @@ use crate::record::class::{Reason, ReasonName};
 use crate::record::completeness::Completeness;
 use crate::record::envelope::Envelope;
 use crate::record::position::Lane;
+use crate::record::version::is_order_ambiguous;
 use crate::state::guard::{Precision, Version, fingerprint};
 use crate::state::{Attempts, EarlierFailure};
 use crate::worker::event::Dropped;
@@ -95,6 +96,16 @@ fn by_version(
     candidate: Candidate,
     key: &KeyView<'_>,
 ) -> Decision {
+    let highest = floor(key).max(key.newest.map(|entry| entry.version));
+    if let Some(highest) = highest
+        && is_order_ambiguous(version, highest, envelope.origin_timestamp)
+    {
+        let detail = format!(
+            "of the versions `{version}` and `{highest}`, one looks like Unix seconds without a fraction; \
+             write every version with a fraction, and replay this record with --force-version if it is the newer one"
+        );
+        return unless_forced(envelope, Decision::Reject(Reason::VersionConflict, detail));
+    }
     let stopped = match key.newest {
         Some(newest) if newest.version > version => Some(Decision::Drop(Dropped::Stale)),
         Some(newest) if newest.version == version => match rules.equal {

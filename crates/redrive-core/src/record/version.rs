@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub(crate) use precision::is_order_ambiguous;
 pub use precision::{MICROSECONDS_KEY, Precision};
 
 mod precision;
@@ -11,8 +12,8 @@ mod precision;
 pub struct Version(pub i64);
 
 impl Version {
-    /// Parses a header value: a decimal integer with an optional sign, or an RFC 3339 timestamp,
-    /// which becomes Unix milliseconds ([`crate::time::Timestamp::from_rfc3339`]).
+    /// Parses a header value: a decimal integer with an optional sign, or a
+    /// [timestamp](crate::time::timestamp) with a zone, which becomes Unix milliseconds.
     ///
     /// Returns `None` for anything else, including integers that overflow an `i64`.
     pub fn from_header(value: &[u8]) -> Option<Self> {
@@ -75,6 +76,14 @@ mod tests {
     #[test]
     fn times_are_versions_in_milliseconds() {
         assert_eq!(read("2024-02-29T12:00:00.5+01:30"), Some(1_709_202_600_500));
+        for text in [
+            "2026-03-01T10:00:01.123+0000",
+            "2026-03-01 10:00:01.123456+00",
+            "2026-03-01 10:00:01.123 UTC",
+            "1772359201.123456",
+        ] {
+            assert_eq!(read(text), Some(1_772_359_201_123), "{text}");
+        }
         assert_eq!(read("1969-12-31T23:59:59Z"), Some(-1_000));
     }
 
@@ -93,6 +102,7 @@ mod tests {
             "1_000",
             "0x10",
             " 7",
+            " 1772359201",
             "7 ",
             "7\n",
             "7\0",

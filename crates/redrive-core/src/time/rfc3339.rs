@@ -1,7 +1,7 @@
 //! Times in the text form of RFC 3339 (<https://www.rfc-editor.org/rfc/rfc3339#section-5.6>).
 //!
-//! jiff does the calendar arithmetic. The grammar is parsed here, because stored versions depend on
-//! exactly which texts are accepted, and jiff also accepts forms outside RFC 3339.
+//! jiff does the calendar arithmetic. The grammar is parsed here, because CloudEvents allow only
+//! this form, and jiff also accepts others. [`super::timestamp`] reads those.
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
@@ -18,7 +18,7 @@ pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
 }
 
 /// Returns Unix microseconds.
-pub(crate) fn parse_micros(text: &[u8]) -> Option<i64> {
+pub(super) fn parse_micros(text: &[u8]) -> Option<i64> {
     let (date, text) = text.split_first_chunk::<10>()?;
     let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] = *date else {
         return None;

@@ -15,6 +15,7 @@ use crate::record::headers::{LONGEST_DETAIL, Packer, cut_detail};
 use crate::record::position::{Origin, Partition, TopicName};
 use crate::record::{Header, Record};
 use crate::state::returns::PlacementHash;
+use crate::time::Timestamp;
 
 /// The failure is of another consumer group, and is skipped.
 pub const OTHER_GROUP: Reason = Reason::Named(ReasonName::from_static("other-group"));
@@ -61,7 +62,7 @@ impl FailureCopy {
     pub fn of_any_group(failure: &Record, policy: &Policy) -> Option<Self> {
         let (consumer, return_to) = policy.consumer.as_ref().zip(policy.return_to())?;
         let system = ForeignSystem::of(failure);
-        let plain = plain::read(&failure.headers);
+        let plain = plain::read(&failure.headers, failure.timestamp);
         let published = system.map(|system| system.read(failure));
         let published = published.as_ref();
         let origin = published.and_then(|published| published.origin.clone());
@@ -241,7 +242,7 @@ impl FailureCopy {
 pub fn reason_for(name: &str) -> Option<Reason> {
     let value = Some(name.to_owned().into());
     let name = REASON;
-    plain::read(&[Header { name, value }]).reason
+    plain::read(&[Header { name, value }], Timestamp::from_millis(0)).reason
 }
 
 /// The consumer's error, shortened so that the origin after it is kept.

@@ -587,3 +587,13 @@ fn topic_overrides_of_a_role_come_first_and_then_those_of_the_pipeline() {
         [value("a"), value("0.5"), Override::Broker]
     );
 }
+
+#[test]
+fn the_default_drain_follows_the_timeout() {
+    for (timeout, drain) in [("2s", 35), ("31s", 36), ("5m", 305)] {
+        let pipeline = pipeline(&format!(
+            "retry.tiers = ['5s']\nhandler.http = {{ url = 'http://localhost', timeout = '{timeout}' }}"
+        ));
+        assert_eq!(pipeline.policy.flow.drain, Duration::from_secs(drain));
+    }
+}

@@ -7,6 +7,7 @@ use crate::failure::foreign::field;
 use crate::record::Header;
 use crate::record::class::Reason;
 use crate::record::headers::report::{DETAIL, REASON, RETRY_AFTER};
+use crate::time::{Timestamp, delay};
 
 pub(crate) struct PlainMetadata {
     /// Whether the record has any of the headers.
@@ -19,11 +20,12 @@ pub(crate) struct PlainMetadata {
     pub(crate) retry_after: Option<Duration>,
 }
 
-/// The reason is read like the name of an exception, so `ValueError` becomes `value-error`.
-pub(crate) fn read(headers: &[Header]) -> PlainMetadata {
+/// The reason is read like the name of an exception, so `ValueError` becomes `value-error`. A time to retry
+/// at is relative to `failed_at`.
+pub(crate) fn read(headers: &[Header], failed_at: Timestamp) -> PlainMetadata {
     let [reason, detail] = [REASON, DETAIL].map(|name| field::text(headers, name.as_str()));
     let chain = ExceptionChain::new(reason.as_deref(), detail.as_deref());
-    let seconds = field::last(headers, RETRY_AFTER.as_str()).and_then(field::decimal::<u32>);
+    let retry_after = field::text(headers, RETRY_AFTER.as_str());
     let reason = chain.reason();
     let name = reason.as_ref().map(Reason::to_string).unwrap_or_default();
     let own = [REASON, DETAIL, RETRY_AFTER];
@@ -34,6 +36,6 @@ pub(crate) fn read(headers: &[Header]) -> PlainMetadata {
         is_poison: ["deserializ", "deserialis"]
             .iter()
             .any(|stem| name.contains(stem)),
-        retry_after: seconds.map(|seconds| Duration::from_secs(seconds.into())),
+        retry_after: retry_after.and_then(|text| delay::parse(&text, failed_at)),
     }
 }

@@ -1,6 +1,5 @@
 //! Parses and validates the control headers on redrive's own topics.
 
-use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use crate::record::position::{Offset, Origin, Partition, TopicName};
 use crate::record::version::Version;
 use crate::record::{Header, HeaderName, Record};
 use crate::time::Timestamp;
+use crate::time::timestamp::{self, ParsedTimestamp};
 
 /// The highest valid attempt number.
 const MOST_ATTEMPTS: u32 = 1_000_000;
@@ -31,9 +31,6 @@ const DUE_SLACK: Duration = Duration::from_secs(24 * 60 * 60);
 /// The maximum delay of a record that was never attempted, from the later of its origin timestamp
 /// and its timestamp in the tier.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
-/// The due times of ten digits. In seconds they span the years 2001 to 2286, and in milliseconds
-/// only early 1970.
-const DUE_IN_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
 /// A record read from a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +63,9 @@ pub enum HeaderProblem {
     /// The value is null, not UTF-8, or in the wrong format.
     #[error("is malformed")]
     Malformed,
+    /// The value is a time, but does not say in which zone.
+    #[error("has no time zone; add `UTC` or an offset")]
+    NoZone,
     /// The value is out of range.
     #[error("is out of bounds")]
     OutOfBounds,
@@ -115,8 +115,8 @@ pub fn read_tier_record(
     Ok(TierRecord { envelope, due })
 }
 
-/// Returns when a source record is first due, from the last header called `name`. The value is Unix
-/// milliseconds, Unix seconds of ten digits, or RFC 3339.
+/// Returns when a source record is first due, from the last header called `name`. The value is a
+/// [timestamp] with a zone. Any other integer is Unix milliseconds.
 ///
 /// # Errors
 ///
@@ -134,17 +134,11 @@ pub fn read_source_due_time(
     let Some(value) = header.and_then(|header| header.value.as_ref()) else {
         return Ok(None);
     };
-    let due = decimal(value)
-        .map(|number: i64| {
-            let unit = if DUE_IN_SECONDS.contains(&number) {
-                1_000
-            } else {
-                1
-            };
-            Timestamp::from_millis(number * unit)
-        })
-        .or_else(|| Timestamp::from_rfc3339(value))
-        .ok_or_else(|| bad(HeaderProblem::Malformed))?;
+    let due = match str::from_utf8(value).map(timestamp::parse) {
+        Ok(Ok(ParsedTimestamp::Exact(due))) => due,
+        Ok(Ok(ParsedTimestamp::AssumingUtc(_))) => return Err(bad(HeaderProblem::NoZone)),
+        Ok(Err(_)) | Err(_) => time(value).ok_or_else(|| bad(HeaderProblem::Malformed))?,
+    };
     if due.since(now) > LONGEST_WAIT {
         Err(bad(HeaderProblem::OutOfBounds))
     } else {

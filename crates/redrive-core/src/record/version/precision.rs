@@ -6,7 +6,8 @@
 use std::cmp::Ordering;
 
 use crate::record::version::Version;
-use crate::time::rfc3339;
+use crate::time::Timestamp;
+use crate::time::timestamp::{self, ParsedTimestamp};
 
 /// The key of a state entry that versions 0.3.0 to 0.5.0 write under [`Precision::Microseconds`].
 /// It looks like that of a lane position, and must not be read as one.
@@ -26,10 +27,17 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// Parses a decimal integer or an RFC 3339 timestamp.
+    /// Parses a decimal integer or a timestamp with a zone.
     pub(crate) fn parse(self, text: &[u8]) -> Option<Version> {
-        let number = str::from_utf8(text).ok()?.parse().ok().map(Version);
-        number.or_else(|| self.version_at(rfc3339::parse_micros(text)?.into()))
+        let text = str::from_utf8(text).ok()?;
+        // An integer may be a counter, so it is never scaled like a time.
+        if text.trim().parse::<i64>().is_ok() {
+            return text.parse().ok().map(Version);
+        }
+        match timestamp::parse_micros(text).ok()? {
+            ParsedTimestamp::Exact(micros) => self.version_at(micros.into()),
+            ParsedTimestamp::AssumingUtc(_) => None,
+        }
     }
 
     /// Returns the version of a time in Unix microseconds, or `None` on overflow.
@@ -80,6 +88,16 @@ impl Precision {
             Self::Microseconds
         }
     }
+}
+
+/// Whether two versions of a key are in the opposite order if one of them is Unix seconds near `written`.
+/// A producer of fractional seconds can write a whole second as an integer, which is not scaled.
+pub(crate) fn is_order_ambiguous(one: Version, other: Version, written: Timestamp) -> bool {
+    const DAY: u64 = 86_400_000;
+    let as_millis = one.min(other).0.saturating_mul(1_000);
+    let higher = millis(one.max(other));
+    (FIRST_IN_MICROS / 1_000..as_millis).contains(&higher)
+        && as_millis.abs_diff(written.as_millis()) < DAY
 }
 
 const fn millis(version: Version) -> i64 {

@@ -9,6 +9,7 @@ use crate::record::class::Reason;
 use crate::record::decoded::{Decoded, Found};
 use crate::record::envelope::Envelope;
 use crate::state::guard::{Precision, Version};
+use crate::time::timestamp;
 
 /// An invalid version is truncated to this many characters for display.
 const LONGEST_SHOWN: usize = 40;
@@ -76,7 +77,7 @@ pub fn version_of(
 ) -> Option<Version> {
     match find_version(sources, envelope, decoded)? {
         (_, RawVersion::InHeader(header)) => precision.parse(header.value.as_ref()?),
-        (_, RawVersion::InValue(Found::Text(text))) => precision.parse(text),
+        (_, RawVersion::InValue(Found::Text(text) | Found::Other(text))) => precision.parse(text),
         (_, RawVersion::InValue(found)) => found.version(),
     }
 }
@@ -120,7 +121,20 @@ fn find_version<'a>(
 /// Explains why a record has no version.
 pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Decoded>) -> String {
     let wanted = "a 64-bit integer or an RFC 3339 timestamp";
-    match find_version(sources, envelope, decoded) {
+    let found = find_version(sources, envelope, decoded);
+    let lacks_zone = match &found {
+        Some((_, RawVersion::InHeader(header))) => {
+            header.value.as_deref().is_some_and(timestamp::lacks_zone)
+        }
+        Some((_, RawVersion::InValue(Found::Text(text)))) => timestamp::lacks_zone(text),
+        Some((_, RawVersion::InValue(_))) | None => false,
+    };
+    let problem = if lacks_zone {
+        format!("but {}", timestamp::NO_ZONE)
+    } else {
+        format!("not {wanted}")
+    };
+    match found {
         None => {
             let source_names = sources
                 .iter()
@@ -142,9 +156,9 @@ pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Deco
                 .chars()
                 .take(LONGEST_SHOWN)
                 .collect();
-            format!("{source} is `{}`, not {wanted}", shown.escape_debug())
+            format!("{source} is `{}`, {problem}", shown.escape_debug())
         }
-        Some((source, RawVersion::InValue(found))) => format!("{source} is {found}, not {wanted}"),
+        Some((source, RawVersion::InValue(found))) => format!("{source} is {found}, {problem}"),
     }
 }
 

@@ -48,6 +48,21 @@ fn a_plain_copy_gives_its_reason_and_delay_to_the_input_topic() {
 }
 
 #[test]
+fn a_delay_is_read_like_retry_after() {
+    let date = "Sat, 26 Dec 2026 14:03:34 GMT";
+    for (text, seconds) in [("8.0", 8), ("8.25", 9), (date, 8), ("1798293814", 8)] {
+        let mut failure = failure(Some("v"), &[("redrive-retry-after", text)]);
+        failure.timestamp = Timestamp::from_millis(1_798_293_806_000);
+        let copy = FailureCopy::of(&failure, &with_consumer(&[5])).unwrap();
+        assert_eq!(
+            copy.report.retry_after.unwrap().as_secs(),
+            seconds,
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn a_missing_payload_is_wanted_only_for_the_own_group_and_from_a_topic_of_the_user() {
     assert_eq!(
         of_share_group("billing", "orders")

@@ -47,6 +47,30 @@ fn versions_300_microseconds_apart_conflict_only_in_milliseconds() {
 }
 
 #[test]
+fn a_whole_second_among_fractional_seconds_is_not_dropped_as_stale() {
+    let mut fixture = GuardFixture::new(guarded(latest()));
+    for (offset, version) in (0..).zip(["1709208000.25", "1709208001", "1709208002.0"]) {
+        let mut record = versioned(offset, version, Some(version));
+        record.timestamp = Timestamp::from_millis(NOON / 1_000);
+        fixture.fetch(Lane::Source, record);
+        fixture.run(|_| done());
+    }
+    assert_eq!(
+        (fixture.applied(), fixture.dead().len()),
+        (Some(NOON / 1_000 + 2_000), 1)
+    );
+}
+
+#[test]
+fn a_version_without_a_zone_is_a_dead_letter_that_says_so() {
+    let mut fixture = GuardFixture::new(guarded(latest()));
+    fixture.fetch(Lane::Source, versioned(0, "2024-02-29 12:00:00", Some("v")));
+    fixture.run(|_| done());
+    let detail = header(&fixture.letters[0].headers, "redrive-detail").unwrap();
+    assert!(detail.contains("it has no time zone"), "{detail}");
+}
+
+#[test]
 fn a_version_applied_in_milliseconds_still_rejects_older_and_repeated_records() {
     let mut fixture = GuardFixture::new(guarded(latest()));
     fixture.changed_at(5_500, &done());

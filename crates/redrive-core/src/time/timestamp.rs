@@ -1,42 +1,121 @@
-//! Parses timestamps: RFC 3339, `2026-12-26 14:03:26 UTC`, `2026-12-26` or a Kafka timestamp.
+//! Parses a time, whether it comes from the topology, the command line, a record or a response: RFC 3339,
+//! `2026-12-26 14:03:26 UTC`, `2026-12-26`, an HTTP date, or Unix seconds or milliseconds.
+
+use std::time::UNIX_EPOCH;
 
 use jiff::civil::{self, Time};
 use jiff::fmt::temporal::Pieces;
 
-use crate::duration::{self, DurationError};
-use redrive_core::time::Timestamp;
+use super::duration::{self, DurationError};
+use super::{Timestamp, rfc3339};
 
 const MALFORMED: &str = "expected an existing date as YYYY-MM-DD, with an optional time and offset";
 const NAMED_ZONE: &str = "the only zone name that is known is UTC; write an offset, like `+02:00`";
-/// Milliseconds have this many digits from 2001 to 2286.
-const TIMESTAMP_DIGITS: usize = 13;
+const NO_UNIT: &str =
+    "a number has no unit; only Unix seconds (10 digits) and milliseconds (13 digits) need none";
+
+/// Why a text is refused where UTC is not assumed.
+pub const NO_ZONE: &str = "it has no time zone; add `UTC` or an offset";
 
 /// A timestamp, and whether its time zone was explicit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ParsedTimestamp {
-    Exact(Timestamp),
+pub enum ParsedTimestamp<T = Timestamp> {
+    Exact(T),
     /// The text names no zone.
-    AssumingUtc(Timestamp),
+    AssumingUtc(T),
 }
 
 /// Parses a timestamp. The error describes why the text is invalid.
 pub fn parse(text: &str) -> Result<ParsedTimestamp, &'static str> {
+    let time = |micros: i64| Timestamp::from_millis(micros.div_euclid(1_000));
+    Ok(match parse_micros(text)? {
+        ParsedTimestamp::Exact(micros) => ParsedTimestamp::Exact(time(micros)),
+        ParsedTimestamp::AssumingUtc(micros) => ParsedTimestamp::AssumingUtc(time(micros)),
+    })
+}
+
+/// Like [`parse`], in Unix microseconds.
+pub(crate) fn parse_micros(text: &str) -> Result<ParsedTimestamp<i64>, &'static str> {
     let text = text.trim();
-    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let millis = text
-        .strip_suffix(" ms since 1970")
-        .or((is_number && text.len() == TIMESTAMP_DIGITS).then_some(text));
-    let millis = millis
-        .and_then(|millis| millis.parse().ok())
-        .map(Timestamp::from_millis);
-    if let Some(time) = millis.or_else(|| Timestamp::from_rfc3339(text.as_bytes())) {
-        return Ok(ParsedTimestamp::Exact(time));
+    if let Some(micros) = rfc3339::parse_micros(text.as_bytes()) {
+        return Ok(ParsedTimestamp::Exact(micros));
     }
-    if is_number {
-        return Err(
-            "a number has no unit; only a timestamp in milliseconds (13 digits) needs none",
-        );
+    if let Some(millis) = text.strip_suffix(" ms since 1970") {
+        let micros = millis
+            .parse()
+            .ok()
+            .and_then(|millis: i64| millis.checked_mul(1_000));
+        return micros.map(ParsedTimestamp::Exact).ok_or(MALFORMED);
     }
+    if let Some((whole, fraction)) = decimal(text) {
+        return unix_micros(whole, fraction)
+            .map(ParsedTimestamp::Exact)
+            .ok_or(NO_UNIT);
+    }
+    match scientific(text).or_else(|| http_date(text)) {
+        Some(micros) => Ok(ParsedTimestamp::Exact(micros)),
+        None => date_and_time(text),
+    }
+}
+
+/// Whether a text is a time but for its missing zone.
+pub(crate) fn lacks_zone(text: &[u8]) -> bool {
+    str::from_utf8(text)
+        .is_ok_and(|text| matches!(parse(text), Ok(ParsedTimestamp::AssumingUtc(_))))
+}
+
+/// Like [`parse`], but also accepts a duration before `now`, such as `2h` or `2h ago`.
+pub fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
+    let text = text.trim();
+    match (
+        duration::read(text.strip_suffix(" ago").unwrap_or(text)),
+        parse(text),
+    ) {
+        (Ok(ago), _) => Ok(now.minus(ago)),
+        (Err(_), Ok(ParsedTimestamp::Exact(time) | ParsedTimestamp::AssumingUtc(time))) => Ok(time),
+        (
+            Err(DurationError::Malformed | DurationError::NoUnit | DurationError::Colon),
+            Err(cause),
+        ) => Err(cause),
+        (Err(error), Err(_)) => Err(error.cause()),
+    }
+}
+
+/// The digits of an unsigned number, before and after its point.
+pub(super) fn decimal(text: &str) -> Option<(&str, &str)> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let mut digits = whole.bytes().chain(fraction.bytes()).peekable();
+    (digits.peek().is_some() && digits.all(|byte| byte.is_ascii_digit()))
+        .then_some((whole, fraction))
+}
+
+/// From 2001 to 2286, Unix seconds have 10 digits, milliseconds 13, and microseconds 16.
+fn unix_micros(whole: &str, fraction: &str) -> Option<i64> {
+    if !matches!(whole.len(), 10 | 13) || whole.starts_with('0') {
+        return None;
+    }
+    let digits = format!("{whole}{fraction}");
+    format!("{digits:0<16.16}").parse().ok()
+}
+
+/// Unix seconds or milliseconds as Java prints a `double`: `1.7723592011234E9`.
+fn scientific(text: &str) -> Option<i64> {
+    let (mantissa, exponent) = text.split_once(['e', 'E'])?;
+    let (first, rest) = decimal(mantissa).filter(|(first, _)| first.len() == 1)?;
+    let exponent: u8 = exponent.parse().ok()?;
+    let digits = format!("{first}{rest:0<15}");
+    let (whole, fraction) = digits.split_at_checked(usize::from(exponent) + 1)?;
+    unix_micros(whole, fraction)
+}
+
+fn http_date(text: &str) -> Option<i64> {
+    let since_epoch = httpdate::parse_http_date(text)
+        .ok()?
+        .duration_since(UNIX_EPOCH);
+    since_epoch.ok()?.as_micros().try_into().ok()
+}
+
+fn date_and_time(text: &str) -> Result<ParsedTimestamp<i64>, &'static str> {
     let text = text
         .to_ascii_uppercase()
         .replace(" +", "+")
@@ -66,31 +145,13 @@ pub fn parse(text: &str) -> Result<ParsedTimestamp, &'static str> {
     // jiff reads a leap second as the second before it, and `Timestamp::from_rfc3339` as the one
     // after.
     let shift = i64::from(local.contains(":60")) - offset.unwrap_or(0);
-    let millis =
-        i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).map_err(|_| MALFORMED)?;
-    let time = Timestamp::from_millis(millis + shift * 1_000);
+    let micros = i64::try_from(since_epoch.as_nanos().div_euclid(1_000)).map_err(|_| MALFORMED)?;
+    let micros = micros + shift * 1_000_000;
     Ok(if offset.is_some() || in_utc.is_some() {
-        ParsedTimestamp::Exact(time)
+        ParsedTimestamp::Exact(micros)
     } else {
-        ParsedTimestamp::AssumingUtc(time)
+        ParsedTimestamp::AssumingUtc(micros)
     })
-}
-
-/// Like [`parse`], but also accepts a duration before `now`, such as `2h` or `2h ago`.
-pub fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
-    let text = text.trim();
-    match (
-        duration::read(text.strip_suffix(" ago").unwrap_or(text)),
-        parse(text),
-    ) {
-        (Ok(ago), _) => Ok(now.minus(ago)),
-        (Err(_), Ok(ParsedTimestamp::Exact(time) | ParsedTimestamp::AssumingUtc(time))) => Ok(time),
-        (
-            Err(DurationError::Malformed | DurationError::NoUnit | DurationError::Colon),
-            Err(cause),
-        ) => Err(cause),
-        (Err(error), Err(_)) => Err(error.cause()),
-    }
 }
 
 /// Explains why an upper-cased text is not a valid date.
@@ -135,6 +196,12 @@ mod tests {
             ("2026-12-26T14:03:60Z", AT + 34_000),
             ("2026-12-26 UTC", MIDNIGHT),
             ("1798293806000", AT),
+            ("1798293806", AT),
+            ("1798293806.123456", AT + 123),
+            ("1798293806000.5", AT),
+            ("1.7982938065E9", AT + 500),
+            ("1.798293806e+12", AT),
+            ("Sat, 26 Dec 2026 14:03:26 GMT", AT),
             ("1798293806000 ms since 1970", AT),
             ("1969-12-31 23:59:59.9995 UTC", -1),
         ] {
@@ -185,7 +252,7 @@ mod tests {
             ("2026-12-26 10:00+01:00 UTC", "both"),
             ("10:00:00", "no date"),
             ("2026-02-30", "existing date"),
-            ("1798293806", "no unit"),
+            ("17982938", "no unit"),
             ("1M", "months"),
         ] {
             let error = parse_or_ago(text, Timestamp::from_millis(AT)).unwrap_err();

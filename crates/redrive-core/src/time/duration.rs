@@ -1,5 +1,5 @@
 //! Parses durations such as `250ms`, `1h30m`, `1.5 s`, `7d 5s` and `PT5S`. Names use the canonical
-//! form of [`redrive_core::time::format_duration`].
+//! form of [`crate::time::format_duration`].
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const LONG_UNITS: [(&[&str], u32); 2] = [
 ];
 
 /// The error message for a comma between digits.
-pub(super) const COMMA: &str =
+pub const COMMA: &str =
     "a comma may mark decimals or thousands; use a point for decimals, and no thousands separator";
 
 /// The error returned for an invalid duration.
@@ -115,13 +115,13 @@ pub fn read(text: &str) -> Result<Duration, DurationError> {
     }
 }
 
-pub(super) fn has_comma_between_digits(text: &str) -> bool {
+pub fn has_comma_between_digits(text: &str) -> bool {
     text.as_bytes()
         .windows(3)
         .any(|three| matches!(three, [b'0'..=b'9', b',', b'0'..=b'9']))
 }
 
-pub(super) const fn is_decimal(character: char) -> bool {
+pub const fn is_decimal(character: char) -> bool {
     character.is_ascii_digit() || character == '.'
 }
 
@@ -153,7 +153,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use redrive_core::time::{format_duration, lasting};
+    use crate::time::{format_duration, lasting};
 
     #[test]
     fn every_unit_is_read() {
