@@ -54,6 +54,7 @@ mod json;
 mod kill_points;
 mod lag;
 mod lateness;
+mod leaks;
 mod ledger_watch;
 mod live_changes;
 mod local_kafka;

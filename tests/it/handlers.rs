@@ -3,6 +3,7 @@
 mod batches;
 mod calls;
 mod connections;
+mod credentials;
 mod failures;
 mod http2;
 mod jobs;

@@ -47,8 +47,13 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
 
     /// Another thread reads the files. If their volume stalls, the previous value is returned.
     pub fn current(&self) -> Arc<T> {
+        self.within(MAX_AGE)
+    }
+
+    /// Like [`Self::current`], for a value that may be as old as `max_age`.
+    pub(crate) fn within(&self, max_age: Duration) -> Arc<T> {
         let mut state = self.0.state();
-        let is_old = |at: &mut Instant| at.elapsed() >= MAX_AGE;
+        let is_old = |at: &mut Instant| at.elapsed() >= max_age;
         if state.loaded_at.take_if(is_old).is_none() {
             return Arc::clone(&state.value);
         }

@@ -9,11 +9,13 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, SignatureScheme};
-use rustls_platform_verifier::Verifier;
 
+use self::authorities::Authorities;
 use crate::Reloaded;
 use redrive_topology::model::ClientCertificate;
 use redrive_topology::text_file;
+
+mod authorities;
 
 /// The certificate authorities that a client trusts.
 #[derive(Clone, Copy, Debug)]
@@ -41,11 +43,16 @@ pub enum TlsError {
     File { path: PathBuf, why: String },
     #[error("the client certificate cannot be used: {why}")]
     Certificate { why: String },
+    #[error(
+        "the system's certificate authorities cannot be used: {why}; install them, or set `ca-file`"
+    )]
+    System { why: String },
     #[error(transparent)]
     Library(#[from] rustls::Error),
 }
 
-/// Builds a client configuration. New connections use the certificate that its files hold then.
+/// Builds a client configuration. New connections use the certificate and the authorities that the
+/// files hold then.
 pub fn client(
     trust: Trust<'_>,
     certificate: Option<&ClientCertificate>,
@@ -63,13 +70,12 @@ pub fn client(
     let builder = match trust {
         Trust::Nobody => builder.with_root_certificates(RootCertStore::empty()),
         Trust::System(ca_file) => {
-            let extra_roots = ca_file.map(authorities).transpose()?.unwrap_or_default();
-            let system = Verifier::new_with_extra_roots(extra_roots, Arc::clone(&provider))?;
+            let authorities = Authorities::new(ca_file, &provider)?;
             // `dangerous()` is the only way to set a custom verifier. This one checks the chain and
-            // the host name as the platform does.
+            // the host name.
             builder
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(system))
+                .with_custom_certificate_verifier(Arc::new(authorities))
         }
     };
     let Some(files) = certificate.cloned() else {
@@ -112,21 +118,18 @@ fn certified_key(
             "it holds no unencrypted private key in PEM form".into(),
         )
     })?;
-    CertifiedKey::from_der(chain, key, provider).map_err(|error| {
-        let why = if matches!(error, rustls::Error::InconsistentKeys(_)) {
-            format!("it is not the key of `{}`", cert_file.display())
-        } else {
-            error.to_string()
-        };
-        in_file(key_file, why)
-    })
-}
-
-fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    certificates(path).map_err(|why| TlsError::File {
-        path: path.to_owned(),
-        why,
-    })
+    let key = provider.key_provider.load_private_key(key);
+    let key = key.map_err(|error| in_file(key_file, error.to_string()))?;
+    // rustls compares them with a parser that refuses X.509 version 1, which many servers accept.
+    let is_its_key = key
+        .public_key()
+        .zip(chain.first())
+        .is_none_or(|(public, own)| own.windows(public.len()).any(|part| *part == *public));
+    if !is_its_key {
+        let why = format!("it is not the key of `{}`", cert_file.display());
+        return Err(in_file(key_file, why));
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -149,11 +152,38 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
 mod tests {
     use super::*;
 
+    pub(super) fn fixture(name: &str) -> PathBuf {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/it/fixtures/tls");
+        folder.join(name)
+    }
+
+    #[allow(deprecated, reason = "the clients use ring")]
+    pub(super) fn provider() -> CryptoProvider {
+        ring::default_provider()
+    }
+
+    #[test]
+    fn a_client_certificate_of_version_1_is_used_with_its_own_key_only() {
+        let with = |key| {
+            let files = ClientCertificate {
+                cert_file: fixture("version-1.pem"),
+                key_file: fixture(key),
+            };
+            certified_key(&files, &provider())
+        };
+        with("self-signed.key").unwrap();
+        assert!(
+            with("client-1.key")
+                .unwrap_err()
+                .contains("is not the key of")
+        );
+    }
+
     #[test]
     fn a_bundle_may_have_comments_in_another_encoding() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let pem = include_bytes!("../../../tests/it/fixtures/tls/ca.pem");
         std::fs::write(&file, [b"friendlyName: caf\xe9\n".as_slice(), pem].concat()).unwrap();
-        assert_eq!(authorities(file.path()).unwrap().len(), 1);
+        assert_eq!(certificates(file.path()).unwrap().len(), 1);
     }
 }

@@ -3,6 +3,7 @@
 
 mod compiled;
 mod consumer;
+mod credentials;
 mod editions;
 mod evidence;
 mod failure;

@@ -140,11 +140,11 @@ pub(super) fn transport(
                 path,
                 why,
             },
-            error @ (TlsError::Certificate { .. } | TlsError::Library(_)) => {
-                BuildHandlerError::Client {
-                    why: error.to_string(),
-                }
-            }
+            error @ (TlsError::Certificate { .. }
+            | TlsError::System { .. }
+            | TlsError::Library(_)) => BuildHandlerError::Client {
+                why: error.to_string(),
+            },
         })?;
     config.alpn_protocols = vec![match protocol {
         HttpProtocol::Http1 => b"http/1.1".to_vec(),
