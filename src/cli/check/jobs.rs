@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::failure::describe_status;
 use crate::cli::check::lines::Lines;
 use redrive_core::time::format_duration;
-use redrive_topology::model::{JobName, JobRule, Pipeline, Poll, PollUrl, Text};
+use redrive_topology::model::{JobName, JobRule, Pipeline, Poll, PollUrl};
 
 pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
     let policy = &pipeline.policy;
@@ -60,7 +60,7 @@ pub(super) fn to_json(pipeline: &Pipeline) -> Option<Value> {
 
 fn describe_poll(poll: &Poll) -> String {
     let (name, url) = match poll {
-        Poll::ByOperation(path) => return Text::url(path).to_string(),
+        Poll::ByOperation(path) => return path.to_string(),
         Poll::Named(..) if *poll == Poll::default() => return "location".to_owned(),
         Poll::Named(JobName::Header(name), url) => (format!("the header {name}"), url),
         Poll::Named(JobName::Json(place), url) => (format!("the field {place}"), url),
@@ -68,7 +68,7 @@ fn describe_poll(poll: &Poll) -> String {
     match url {
         PollUrl::Same => format!("the URL in {name}"),
         PollUrl::OwnServer => format!("the path in {name}"),
-        PollUrl::WithId(path) => format!("{} with {name}", Text::url(path)),
+        PollUrl::WithId(path) => format!("{path} with {name}"),
     }
 }
 

@@ -266,7 +266,7 @@ pub(crate) struct FailureSummary {
     pub(crate) count: u64,
     /// Milliseconds since the last one.
     pub(crate) age: u64,
-    /// Masked, but may be the handler's text.
+    /// The HTTP client's error. A 0.5.0 worker also sends the handler's text.
     pub(crate) detail: String,
     /// Without credentials and query.
     pub(crate) url: Option<String>,

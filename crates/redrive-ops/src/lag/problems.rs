@@ -70,7 +70,7 @@ pub struct Example {
     pub class: String,
     pub reason: String,
     pub status: Option<u16>,
-    /// The handler's or the client's text, masked. `None` without a login.
+    /// The HTTP client's error, if there was no response. `None` without a login.
     pub detail: Option<String>,
     pub at: i64,
 }

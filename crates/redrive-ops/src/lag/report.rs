@@ -275,7 +275,7 @@ pub struct RecentFailure {
     pub summary: String,
     /// The usual explanation, in redrive's own words.
     pub hint: Option<&'static str>,
-    /// The handler's or the client's text, masked. Never in the lag report of a listener.
+    /// The HTTP client's error, if there was no response. Never in the lag report of a listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
     /// The handler's URL without credentials and query. Never in the lag report of a listener.

@@ -8,7 +8,7 @@ use crate::handler::batch::BATCH;
 use crate::handler::verify::placeholder_problem;
 use crate::key::{Key, Setting, key, table};
 use crate::kind::{Numbers, OneOrMore, Parsed, SWITCH};
-use crate::model::{Accepted, HttpHandler, JobName, JobRule, Poll, PollUrl};
+use crate::model::{Accepted, HttpHandler, JobName, JobRule, Poll, PollUrl, Text};
 use crate::parser::ParseResult;
 use crate::request_header::check_token;
 use crate::retry::Retry;
@@ -159,7 +159,7 @@ fn own_path(
     field: &Field<'_>,
     handler: &HttpHandler,
     placeholder_problem: fn(&str) -> Option<&'static str>,
-) -> ParseResult<String> {
+) -> ParseResult<Text> {
     let mut resolved = field.resolved()?;
     let own = origin(&handler.url.plain);
     let is_path = resolved.text.starts_with('/');
@@ -170,7 +170,7 @@ fn own_path(
         let hint = "did you mean `\"location\"`?";
         return Err(field.report(Code::BadUrl, message, hint));
     }
-    let url = address::url(&resolved)?.plain;
+    let Text { plain: url, shown } = address::url(&resolved)?;
     let routes = handler.routes.iter().map(|route| origin(&route.url.plain));
     let mut servers = routes.chain([own]);
     let is_foreign = !is_path && servers.any(|server| !server.eq_ignore_ascii_case(origin(&url)));
@@ -181,7 +181,8 @@ fn own_path(
         let hint = r#"`poll` takes `"location"`, a path like `"/jobs?id={operation-id}"`, or a table like `{ json = "/id", url = "/jobs/{id}" }`"#;
         return Err(field.report(Code::BadUrl, message, hint));
     }
-    Ok(url.replacen(origin(&url), "", 1))
+    let plain = url.replacen(origin(&url), "", 1);
+    Ok(Text { plain, shown })
 }
 
 fn other_origin(item: &Field<'_>) -> ParseResult<String> {

@@ -1,5 +1,6 @@
 //! Settings of a handler that accepts records as jobs, and what its responses say about a job.
 
+use crate::model::Text;
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::failure::rule::{Condition, Stage};
 use redrive_core::record::pointer::Pointer;
@@ -23,7 +24,7 @@ pub struct Accepted {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Poll {
     /// A path and query with `{operation-id}`.
-    ByOperation(String),
+    ByOperation(Text),
     /// The response that opens the job names it.
     Named(JobName, PollUrl),
 }
@@ -43,7 +44,7 @@ pub enum PollUrl {
     /// The name is a URL, whose path and query are polled on the handler's server.
     OwnServer,
     /// The name replaces [`Poll::ID`] in this path and query.
-    WithId(String),
+    WithId(Text),
 }
 
 /// One rule of `running`, `failed` or `succeeded`. Every part that is given must hold.

@@ -101,6 +101,7 @@ fn of_a_url_from_a_variable_or_a_file_only_the_host_is_shown() {
         "routes = [{ url.file = 'A' }]",
         "verify = { url.env = 'A', not-applied = 410 }",
         "oauth2 = { token-url.env = 'A', client-id = 'a', client-secret.env = 'A' }",
+        "accepted = { poll.env = 'A', succeeded.status = 200 }",
         "headers.x-callback.env = 'A'",
         "proxy.env = 'A'",
         "timeout.env = 'A'",

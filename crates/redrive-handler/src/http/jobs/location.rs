@@ -25,12 +25,12 @@ impl Locator {
     pub(super) fn new(poll: &Poll, handler: &Url) -> Result<Self, BuildHandlerError> {
         Ok(match poll.clone() {
             Poll::ByOperation(path) => {
-                Self::Operation(OperationUrl::new(&on_server(handler, &path))?)
+                Self::Operation(OperationUrl::new(&on_server(handler, &path.plain))?)
             }
             Poll::Named(name, PollUrl::Same) => Self::Url(name),
             Poll::Named(name, PollUrl::OwnServer) => Self::Path(name),
             Poll::Named(name, PollUrl::WithId(path)) => {
-                let url = on_server(handler, &path);
+                let url = on_server(handler, &path.plain);
                 let template = UrlTemplate::new(&Vec::from_iter(url.split(Poll::ID)))?;
                 let template = template.ok_or_else(|| BuildHandlerError::Url {
                     url: url.split('?').next().unwrap_or_default().to_owned(),
