@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::cli::context::{DlqCommonArgs, DlqContext, pipeline_name, time};
 use crate::cli::dlq::show::print_timeline;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::lag::report::reports;
 use crate::cli::output::{enclosed, prefixed};
 use crate::cli::print_stderr;
 use crate::cli::table::escape_control;
@@ -24,11 +25,13 @@ use redrive_core::redact::Redacted;
 use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::time_of;
 use redrive_ops::error::DlqError;
+use redrive_ops::lag::task_list::named;
 use redrive_ops::search::{
     self, Coverage, SearchProgress, TopicCoverage, TraceRequest, TraceSubject, TracedRecord,
     Verdict,
 };
 use redrive_ops::sources::parse_source_topic;
+use redrive_telemetry::blocked::BlockedBy;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Find records by key or id, and show what happened to each
@@ -82,16 +85,17 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (pipeline, subject) = args.pipeline_and_subject()?;
-    let named = pipeline.cloned();
+    let chosen = pipeline.cloned();
     args.common
-        .for_each(topology, named.as_slice(), file, out, |context, out| {
-            run_in(args, subject.clone(), context, out)
+        .for_each(topology, chosen.as_slice(), file, out, |context, out| {
+            run_in(args, subject.clone(), topology, context, out)
         })
 }
 
 fn run_in(
     args: &TraceArgs,
     subject: TraceSubject,
+    topology: &Topology,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
@@ -170,6 +174,9 @@ fn run_in(
         ));
     }
     let has = |verdict| trace.records.iter().any(|record| record.verdict == verdict);
+    if has(Verdict::NotYetHandled) {
+        print_unsettled(topology, context.client.pipeline());
+    }
     let next = [
         (Verdict::Dead, "dlq ls --state any"),
         (Verdict::Waiting, "pending ls"),
@@ -237,6 +244,19 @@ fn progress_bar(progress: SearchProgress) -> ProgressBar {
     let bar = ProgressBar::new_spinner().with_style(style.with_key("scan", text));
     bar.enable_steady_tick(Duration::from_millis(200));
     bar
+}
+
+/// Only the workers know why a record waits for another topology. The verdict holds without them.
+fn print_unsettled(topology: &Topology, pipeline: &Pipeline) {
+    let reports = reports(topology, std::slice::from_ref(pipeline));
+    let lag = reports.ok().and_then(|mut reports| reports.next());
+    let pipelines = lag.iter().flat_map(|lag| &lag.pipelines);
+    for blocked in pipelines.flat_map(|pipeline| &pipeline.blocked) {
+        if blocked.by == BlockedBy::Topology.as_str() {
+            let (tasks, why) = (named(&blocked.tasks), escape_control(&blocked.why));
+            print_stderr(format_args!("note: {tasks}: {why}"));
+        }
+    }
 }
 
 fn print_coverage(coverage: &Coverage) {

@@ -96,8 +96,8 @@ fn filtered_versions_are_passed_and_a_delete_reaches_the_output() {
 }
 
 #[test]
-fn a_data_warning_is_logged_once_and_shown_by_status() {
-    const WARNING: &str = "route 1 (DELETE) ignores the key field `state`";
+fn ambiguous_records_wait_visibly_and_continue_in_order_with_the_corrected_topology() {
+    const WHY: &str = "route 1 (DELETE) ignores the key field `state`";
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
     let server = runtime.block_on(Server::start(|_| ready(answer(204, &[], b""))));
@@ -107,16 +107,42 @@ fn a_data_warning_is_logged_once_and_shown_by_status() {
         .tiers(&["1m"])
         .key("decode-key", "'json'");
     let topology = draft.create(kafka);
-    let keys = [br#"{"id":1,"state":"a"}"#, br#"{"id":2,"state":"b"}"#];
-    let records = keys.map(|key| (Some(key.as_slice()), Some(b"{}".as_slice()), rev("1")));
-    kafka.produce_with_headers(pipeline(&topology).source.as_str(), None, records);
+    let source = pipeline(&topology).source.as_str();
+    let composite = br#"{"id":1,"state":"a"}"#.as_slice();
+    let records = [(composite, b"1"), (composite, b"2"), (br#"{"id":2}"#, b"3")];
+    let records = records.map(|(key, value)| (Some(key), Some(value.as_slice()), rev("1")));
+    kafka.produce_with_headers(source, None, records);
 
     let text = draft.text(kafka);
     let (process, log) = Binary::run_captured(&text, 0);
-    eventually("status has the warning", || {
-        let status = redrive(&text, &["status", "--verbose"]).1;
-        server.seen().len() == 2 && status.contains(&format!("DATA_AT_RISK: {WARNING}"))
+    eventually(
+        "status names the cause, and the other key has passed",
+        || {
+            let status = redrive(&text, &["status"]).1;
+            let words = Vec::from_iter(status.split_whitespace()).join(" ");
+            server.seen().len() == 1 && words.contains(WHY)
+        },
+    );
+    eventually("trace names the cause", || {
+        let (_, verdict, notes) = redrive(&text, &["trace", &format!("{source}/0/0")]);
+        verdict.contains("not yet handled") && notes.contains(WHY)
     });
     assert_eq!(process.end().code(), Some(0));
-    assert_eq!(log.contents().matches(WARNING).count(), 1);
+    assert_eq!(log.contents().matches(WHY).count(), 1);
+
+    let corrected = draft.key("assume", "'urls-identify-rows'").text(kafka);
+    let _process = Binary::run(&corrected, 0);
+    let bodies = || {
+        let waited = server
+            .seen()
+            .into_iter()
+            .filter(|request| request.line.contains("/users/1"));
+        Vec::from_iter(waited.map(|request| request.body.to_vec()))
+    };
+    eventually("the records have been handled", || bodies().len() == 2);
+    assert_eq!(bodies(), [b"1", b"2"]);
+    assert_eq!(
+        kafka.count(pipeline(&topology).dead_letter.name.as_str()),
+        0
+    );
 }

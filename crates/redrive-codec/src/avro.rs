@@ -24,7 +24,7 @@ mod write;
 pub use cursor::NotAvro;
 pub(super) use cursor::zigzag;
 pub use parse::BadSchema;
-pub(super) use render::LARGEST_JSON;
+pub(super) use render::{LARGEST_JSON, look_alikes};
 pub use write::Unfit;
 
 /// The member that has the name of a record. Avro's specification allows no such field name.
@@ -42,6 +42,8 @@ pub(crate) enum UnionNames {
 pub struct Schema {
     types: Vec<Type>,
     root: TypeId,
+    /// Whether a union has two records with the same field names.
+    has_look_alikes: bool,
     /// The logical types that `unwrap` makes readable.
     pub(crate) connect: Arc<connect::Types>,
 }
@@ -130,6 +132,26 @@ impl Schema {
     fn has_several_records(&self, branches: &[TypeId]) -> bool {
         let mut records = branches.iter().filter_map(|branch| self.record(*branch));
         records.nth(1).is_some()
+    }
+
+    /// Another record of a union that has the field names of the record `name`.
+    fn look_alike(&self, branches: &[TypeId], name: &str, fields: &[AvroField]) -> Option<&str> {
+        let has = |field: &AvroField| fields.iter().any(|own| own.name == field.name);
+        let mut records = branches.iter().filter_map(|branch| self.record(*branch));
+        let found = records.find(|(other, theirs)| {
+            *other != name && theirs.len() == fields.len() && theirs.iter().all(has)
+        });
+        found.map(|(other, _)| other)
+    }
+
+    fn finds_look_alikes(&self) -> bool {
+        self.types.iter().any(|of| {
+            let Type::Union(branches) = of else {
+                return false;
+            };
+            let mut records = branches.iter().filter_map(|branch| self.record(*branch));
+            records.any(|(name, fields)| self.look_alike(branches, name, fields).is_some())
+        })
     }
 
     fn type_of(&self, id: TypeId) -> &Type {

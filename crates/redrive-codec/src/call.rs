@@ -75,8 +75,8 @@ impl Codec {
     /// Adds JSON to a delivery, and checks that the output schema is available before the handler
     /// runs.
     ///
-    /// Fails with `Cause::NoSchema` if a schema is pending, and with `Cause::Undecodable` if
-    /// the record can no longer be decoded.
+    /// Fails with `Cause::NoSchema` if a schema is pending, with `Cause::Unsettled` if the record is
+    /// ambiguous, and with `Cause::Undecodable` if it can no longer be decoded.
     pub fn prepare_call(
         &mut self,
         delivery: &mut Delivery,
@@ -95,7 +95,7 @@ impl Codec {
             None
         };
         let is_excluded = match (&unwrapped, filter) {
-            (Some(unwrapped), _) => unwrapped.is_excluded(filter, topic),
+            (Some(unwrapped), _) => unwrapped.excluded(filter, topic, &self.resolver, awaited)?,
             (None, Some(filter)) => {
                 filter::excludes(filter, &mut self.resolver, (topic, parts), awaited)?
             }
@@ -113,6 +113,18 @@ impl Codec {
         };
         let reads = self.body == Body::Json || mask.is_some() || unwrapped.is_some();
         let name_check = self.name_check.clone();
+        let value = if reads && unwrapped.is_none() {
+            self.resolver.open(Side::Value, parts, awaited)?
+        } else {
+            None
+        };
+        let envelope = &delivery.envelope;
+        if let Some(why) = self
+            .doubts
+            .about(envelope, unwrapped.as_ref(), &mut self.resolver)
+        {
+            return Err(NoCall::Failed(why.before_call()));
+        }
         if !reads && route_key.is_none() && self.encoding.is_none() && name_check.is_none() {
             return Ok(None);
         }
@@ -121,11 +133,6 @@ impl Codec {
             .as_ref()
             .map(|encoding| encoding.writer(awaited).ok_or(DecodeError::NotYet))
             .transpose()?;
-        let value = if reads && unwrapped.is_none() {
-            self.resolver.open(Side::Value, parts, awaited)?
-        } else {
-            None
-        };
         if let Some(value) = &value
             && self.body == Body::Json
         {
@@ -141,8 +148,6 @@ impl Codec {
         }
         let mut keys = None;
         if let Some(unwrapped) = unwrapped {
-            unwrapped.warn_of_nulls(&self.resolver.warnings);
-            unwrapped.warn_of_deleted_row(&self.resolver.warnings);
             let original = delivery.envelope.key.clone();
             documents = unwrapped.deliver(delivery).map_err(failed)?;
             keys = delivery.envelope.key.clone().zip(original);

@@ -13,14 +13,15 @@ use crate::plan::FieldPlan;
 use crate::registry::{Awaited, Registry, SchemaStatus, Subject, encryption};
 use crate::schema::{CompiledSchema, SchemaKind};
 use crate::unwrap::{DeletedFlag, KnownTables, NullColumns, mongodb, outbox};
+use redrive_core::failure::unsettled::Unsettled;
 use redrive_core::record::class::Reason;
 use redrive_core::record::decoded::{DecodeError, Decoded, Undecodable};
 use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::DecodedParts;
 use redrive_core::text::invisible::without_bom;
-use redrive_core::worker::data_warning::DataWarnings;
-use redrive_topology::model::{Format, Pipeline, RootBytes, Unwrap};
+use redrive_core::worker::data_warning::Name;
+use redrive_topology::model::{Assumption, Format, Pipeline, RootBytes, Unwrap};
 
 pub(crate) mod edit;
 
@@ -41,7 +42,9 @@ pub(super) struct SchemaResolver {
     pub(super) deleted_flag: DeletedFlag,
     pub(super) tables: KnownTables,
     pub(super) null_columns: NullColumns,
-    pub(super) warnings: DataWarnings,
+    pub(super) assumptions: Vec<Assumption>,
+    /// Whether any schema so far has had an encryption rule.
+    has_seen_encryption: bool,
     pub(super) source: TopicName,
     pub(super) has_sources: bool,
     embedded: EmbeddedSchemas,
@@ -111,16 +114,17 @@ impl SchemaResolver {
             seen: Cache::default(),
             validates_json: !payload.skips_schema_validation,
             root_bytes: payload.avro_root_bytes,
-            union_names: if payload.avro_union_names {
+            union_names: if payload.avro_union_names == Some(true) {
                 UnionNames::Written
             } else {
                 UnionNames::Omitted
             },
             unwrap: payload.unwrap,
-            deleted_flag: DeletedFlag::of(pipeline.handler.routes(), pipeline.filter.as_ref()),
+            deleted_flag: DeletedFlag::of(pipeline),
             tables: KnownTables::default(),
-            null_columns: NullColumns::new(payload.null_means_unchanged.clone()),
-            warnings: DataWarnings::default(),
+            null_columns: NullColumns::new(payload),
+            assumptions: payload.assumptions.clone(),
+            has_seen_encryption: false,
             source: pipeline.source.clone(),
             has_sources: pipeline.policy.sources.is_some(),
             embedded: EmbeddedSchemas::default(),
@@ -173,6 +177,52 @@ impl SchemaResolver {
             }
             _ => document,
         }))
+    }
+
+    pub(super) fn assumes(&self, assumption: Assumption) -> bool {
+        self.assumptions.contains(&assumption)
+    }
+
+    /// Why a record whose schemas have been looked up must wait, if one has an encryption rule.
+    pub(super) fn encrypted(&mut self, parts: RecordParts<'_>) -> Option<Unsettled> {
+        if !self.has_seen_encryption || self.assumes(Assumption::HandlerDecrypts) {
+            return None;
+        }
+        [Side::Value, Side::Key].into_iter().find_map(|side| {
+            let (frame, schema) = self.framed(side, parts)?;
+            let rule = schema.encryption_rule.as_deref()?;
+            Some(encryption::of_input(side, frame.schema, rule))
+        })
+    }
+
+    /// Why a value must wait, if its JSON does not show which record of an Avro union it has.
+    pub(super) fn look_alike(&mut self, parts: RecordParts<'_>) -> Option<Unsettled> {
+        let (frame, schema) = self.framed(Side::Value, parts)?;
+        let SchemaKind::Avro(avro) = &schema.kind else {
+            return None;
+        };
+        let [first, second] = avro::look_alikes(avro, &frame.body)?.map(Name);
+        Some(Unsettled::new(
+            &format!(
+                "the Avro records `{first}` and `{second}` of a union have the same fields, so the \
+                 handler cannot tell them apart in JSON"
+            ),
+            "add `avro-union-names = true` to send the name as `@type`, or \
+             `avro-union-names = false` if the handler does not need it",
+        ))
+    }
+
+    /// `None` unless that side has a schema that is available.
+    fn framed(
+        &mut self,
+        side: Side,
+        parts: RecordParts<'_>,
+    ) -> Option<(Frame, Arc<CompiledSchema>)> {
+        let opened = self.open_wrapped(side, parts, &mut Awaited::default());
+        match opened.ok()??.form {
+            DocumentFormat::Framed(frame, schema, _) => Some((frame, schema)),
+            DocumentFormat::Json(..) | DocumentFormat::Connect(..) => None,
+        }
     }
 
     /// [`Self::open`] without expanding strings.
@@ -294,9 +344,7 @@ impl SchemaResolver {
             .unwrap_or_else(|| subject_of(self.source.as_str()));
         let answer = registry.schema(name, &subject, awaited);
         if let SchemaStatus::Known(schema) = &answer {
-            if let Some(rule) = &schema.encryption_rule {
-                encryption::warn_of_input(&self.warnings, side, name, rule);
-            }
+            self.has_seen_encryption |= schema.encryption_rule.is_some();
             self.seen.keep((side, name, own), Arc::clone(schema));
         }
         answer

@@ -6,12 +6,13 @@ use crate::registry::Awaited;
 use crate::unwrap::debezium;
 use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TOPIC, TopicRecord, ValueView};
+use redrive_core::record::pointer::Pointer;
 
-pub(super) mod warning;
+pub(super) mod doubt;
 
 /// Whether the topic, the key and the headers alone exclude a record.
 pub(super) fn excludes_undecoded(filter: &Filter, record: TopicRecord<'_>) -> bool {
-    record.matches_undecoded_key(filter) == Some(false)
+    record.passes_undecoded_key(filter) == Some(false)
 }
 
 /// The same with `unwrap`, where only the topic and the record's own headers are known yet.
@@ -39,8 +40,17 @@ pub(super) fn excludes(
     awaited: &mut Awaited,
 ) -> Result<bool, DecodeError> {
     let view = parts.view();
-    if let Some(matches) = (TopicRecord { topic, view }).matches_undecoded_key(filter) {
-        return Ok(!matches);
+    if let Some(passes) = (TopicRecord { topic, view }).passes_undecoded_key(filter) {
+        if !passes {
+            doubt::check(
+                filter,
+                TopicRecord { topic, view },
+                |_| None,
+                resolver,
+                awaited,
+            )?;
+        }
+        return Ok(!passes);
     }
     let key = if filter.reads_key_field() {
         resolver.key_json(parts, awaited)?
@@ -51,11 +61,17 @@ pub(super) fn excludes(
         key: key.as_deref().or(view.key),
         ..view
     };
-    if let Some(matches) = (TopicRecord { topic, view }).matches(filter) {
-        if !matches {
-            warning::of_record(filter, TopicRecord { topic, view }, &resolver.warnings);
+    if let Some(passes) = (TopicRecord { topic, view }).passes(filter, &|_| true) {
+        if !passes {
+            doubt::check(
+                filter,
+                TopicRecord { topic, view },
+                |_| None,
+                resolver,
+                awaited,
+            )?;
         }
-        return Ok(!matches);
+        return Ok(!passes);
     }
     let Some(document) = resolver.open(Side::Value, parts, awaited)? else {
         return Ok(false);
@@ -66,14 +82,8 @@ pub(super) fn excludes(
     let record = TopicRecord { topic, view };
     let is_excluded = record.matches(filter) == Some(false);
     if is_excluded {
-        let warnings = &resolver.warnings;
-        warning::of_missing_fields(
-            filter,
-            record,
-            |place| document.schema_without(place),
-            warnings,
-        );
-        warning::of_notations(filter, record, warnings);
+        let schema_without = |place: &Pointer| document.schema_without(place);
+        doubt::check(filter, record, schema_without, resolver, awaited)?;
     }
     Ok(is_excluded)
 }

@@ -13,7 +13,7 @@ use crate::frame::{RecordParts, Side};
 use crate::plan::FieldPlan;
 use crate::registry::Awaited;
 use crate::unwrap::Unwrapped;
-use crate::{Codec, due, filter, tenant};
+use crate::{Codec, filter, tenant};
 
 /// The most schemas prefetched for one lane, so that garbage records cannot monopolize the
 /// registry.
@@ -31,7 +31,8 @@ struct Reading {
 }
 
 impl Codec {
-    /// Decodes a lane's records in order, stopping at the first one that must wait for a schema.
+    /// Decodes a lane's records in order, stopping at the first one that must wait for a schema, or
+    /// for a topology that says whether the filter excludes it.
     /// Returns the number decoded. Pass the same `awaited` again with the remaining records.
     pub fn decode_lane(
         &mut self,
@@ -39,13 +40,6 @@ impl Codec {
         records: &mut [Record],
         awaited: &mut Awaited,
     ) -> usize {
-        if let Some(name) = &self.due
-            && lane == Lane::Source
-        {
-            for record in &*records {
-                due::warn_if_small(&record.headers, name, &self.resolver.warnings);
-            }
-        }
         self.filtered.clear();
         let Some(reading) = self.reading_of(lane) else {
             return records.len();
@@ -90,7 +84,7 @@ impl Codec {
         })
     }
 
-    /// Returns `false` if the record must wait for a schema.
+    /// Returns `false` if the record must wait.
     fn decode_record(
         &mut self,
         reading: &Reading,
@@ -103,23 +97,25 @@ impl Codec {
             && self.resolver.has_sources
             && record.value.is_none()
             && Copied::read(&record.headers).is_ok_and(|copy| copy.not_copied.is_some());
-        let mut is_excluded = self.filter.as_deref().is_some_and(|filter| {
+        let mut is_excluded = false;
+        if let Some(filter) = self.filter.as_deref() {
             let record = TopicRecord {
                 topic: reading.topic_of(record),
                 view: RecordParts::from(&*record).view(),
             };
-            let is_excluded = if is_not_copied {
+            is_excluded = if is_not_copied {
                 filter::excludes_not_copied(filter, &self.resolver, record)
             } else if self.resolver.unwrap.is_some() {
                 filter::excludes_wrapped(filter, record)
             } else {
                 filter::excludes_undecoded(filter, record)
             };
-            if is_excluded {
-                filter::warning::of_record(filter, record, &self.resolver.warnings);
+            if is_excluded
+                && filter::doubt::check(filter, record, |_| None, &self.resolver, awaited).is_err()
+            {
+                return false;
             }
-            is_excluded
-        });
+        }
         // A topic may have records of other formats, whose schemas must not be waited for.
         let is_skipped = is_excluded && is_source && !self.counts_versions;
         let mut values = match reading.lane {
@@ -141,14 +137,14 @@ impl Codec {
                     awaited,
                 )
             });
-        if let Some(plan) = values.as_mut()
-            && std::mem::take(&mut plan.has_zero_id)
-            && is_source
-        {
-            plan.note_zero_id(record, &self.resolver.warnings);
-        }
         let field = values.and_then(|plan| plan.tenant.take()?.name().cloned());
         if matches!(decoding, Some(Err(DecodeError::NotYet))) {
+            return false;
+        }
+        if decoding.is_some()
+            && let Some(why) = self.resolver.encrypted((&*record).into())
+        {
+            awaited.await_topology(why);
             return false;
         }
         // A record that the filter excludes must not wait for a schema here either.
@@ -215,12 +211,7 @@ impl FieldReader<'_> {
         let resolver = self.resolver;
         if resolver.unwrap.is_some() {
             let unwrapped = Unwrapped::read(resolver, record.into(), awaited)?;
-            *is_excluded = unwrapped.is_excluded(self.filter, topic);
-            if let Some(filter) = self.filter
-                && *is_excluded
-            {
-                unwrapped.warn_of_exclusion(filter, topic, &resolver.warnings);
-            }
+            *is_excluded = unwrapped.excluded(self.filter, topic, resolver, awaited)?;
             return Ok(unwrapped.decoded(self.values)?);
         }
         let mut of = |side, plan: Option<&mut FieldPlan>| {

@@ -10,17 +10,18 @@
 use std::sync::Arc;
 
 use document::SchemaResolver;
+use doubt::Doubts;
 use frame::Side;
 use output::OutputEncoding;
 use plan::FieldPlan;
 use redrive_core::config::tenant::Tenant;
+use redrive_core::record::Record;
 use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::filter::{Filter, RecordPart};
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Lane, Offset};
-use redrive_core::record::{HeaderName, Record};
 use redrive_core::worker::data_warning::DataWarnings;
-use redrive_topology::model::{Body, Format, OutputSchema, Pipeline, Route, Unwrap};
+use redrive_topology::model::{Assumption, Body, Format, OutputSchema, Pipeline, Route, Unwrap};
 use tenant::NameCheck;
 
 pub mod avro;
@@ -28,7 +29,7 @@ mod cache;
 mod call;
 mod connect;
 mod document;
-mod due;
+mod doubt;
 mod filter;
 mod frame;
 pub mod json;
@@ -66,8 +67,8 @@ pub struct Codec {
     mask: Option<Arc<Mask>>,
     encoding: Option<OutputEncoding>,
     filter: Option<Arc<Filter>>,
-    /// The header that has a record's due time.
-    due: Option<HeaderName>,
+    doubts: Doubts,
+    warnings: DataWarnings,
     /// The part of a record that names its tenant.
     tenant: Option<RecordPart>,
     name_check: Option<Arc<NameCheck>>,
@@ -138,8 +139,11 @@ impl Codec {
     }
 
     /// A codec for commands that call no handler. It has its own registry client, and registers nothing.
+    /// It also reads the records that a worker keeps waiting for another topology.
     pub fn for_commands(pipeline: &Pipeline) -> Result<Self, CodecError> {
-        Self::reading(pipeline, open_registry(pipeline).transpose()?.as_ref())
+        let mut codec = Self::reading(pipeline, open_registry(pipeline).transpose()?.as_ref())?;
+        codec.resolver.assumptions = Assumption::ALL.into();
+        Ok(codec)
     }
 
     fn reading(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
@@ -173,8 +177,9 @@ impl Codec {
         let is_for_filter = source.is_some()
             && (pipeline.filter.is_some() || payload.unwrap == Some(Unwrap::Debezium));
         let reads_tiers = is_for_calls || is_for_filter || !tiers.is_empty();
+        let warnings = DataWarnings::default();
         Ok(Self {
-            name_check: NameCheck::of(pipeline, &resolver.warnings).map(Arc::new),
+            name_check: NameCheck::of(pipeline, &warnings).map(Arc::new),
             resolver,
             source,
             tiers: reads_tiers.then_some(tiers),
@@ -183,7 +188,8 @@ impl Codec {
             mask,
             encoding: None,
             filter: pipeline.filter.clone().map(Arc::new),
-            due: policy.due.clone(),
+            doubts: Doubts::of(pipeline),
+            warnings,
             tenant,
             routes_read_key: pipeline.handler.routes().iter().any(Route::reads_key_field),
             counts_versions: policy.order.mode.is_contiguous(),
@@ -193,7 +199,7 @@ impl Codec {
 
     /// Collects the warnings of this codec and its clones. The pipeline's handlers add theirs.
     pub const fn warnings(&self) -> &DataWarnings {
-        &self.resolver.warnings
+        &self.warnings
     }
 
     /// The tenant of a source record or of a copy. Blocks for one registry attempt per missing schema.

@@ -6,14 +6,10 @@ use bytes::Bytes;
 
 use crate::json::{Finder, NotJson, Scalar};
 use redrive_core::config::policy::{OrderKey, Policy, Source};
-use redrive_core::record::Record;
 use redrive_core::record::decoded::{Decoded, Found};
 use redrive_core::record::pointer::Pointer;
-use redrive_core::record::position::Offset;
 use redrive_core::state::guard::extract::is_null;
 use redrive_core::state::guard::{Precision, Version};
-use redrive_core::time::Timestamp;
-use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
 
 /// The pointers to extract, each with its purpose.
 #[derive(Clone, Debug)]
@@ -23,10 +19,6 @@ pub(super) struct FieldPlan {
     precision: Precision,
     /// The tenant in the last value. [`Decoded`] has no field for it.
     pub(super) tenant: Option<Found>,
-    /// Whether the Avro or Protobuf value that was decoded last has an id of 0.
-    pub(super) has_zero_id: bool,
-    /// The first source record with such a value.
-    first_zero_id: Option<(Offset, Timestamp)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,8 +95,6 @@ impl FieldPlan {
             places,
             precision,
             tenant: None,
-            has_zero_id: false,
-            first_zero_id: None,
         }
     }
 
@@ -139,28 +129,11 @@ impl FieldPlan {
         Ok(decoded)
     }
 
-    /// One id of 0 can be the first of a sequence. Several are the default of an unset number.
-    pub(super) fn note_zero_id(&mut self, record: &Record, warnings: &DataWarnings) {
-        let position = (record.offset, record.timestamp);
-        if *self.first_zero_id.get_or_insert(position) != position {
-            warnings.raise(DataWarningKind::ZeroId, (), || {
-                let message = "several records have the id 0, so they share an idempotency key and a \
-                               handler that deduplicates applies only one";
-                let hint = "0 is also the value of a number that the producer has not set: set it, \
-                            and declare the field as optional";
-                (message.to_owned(), hint.to_owned())
-            });
-        }
-    }
-
     /// Extracts the fields through `find`.
     pub(super) fn in_typed(&mut self, find: impl Fn(&Pointer) -> Option<TypedField>) -> Decoded {
         let mut decoded = Decoded::default();
         for (place, used) in &self.places {
-            let field = find(place);
-            self.has_zero_id |= matches!(used, Use::EventId | Use::OperationId)
-                && matches!(field, Some(TypedField::Whole { digits: 0, .. }));
-            let found = match (field, used) {
+            let found = match (find(place), used) {
                 (None, _) => continue,
                 (Some(TypedField::Text(text)), _) => Found::Text(text),
                 (Some(TypedField::Unfit(words)), _) => Found::Unfit(words),

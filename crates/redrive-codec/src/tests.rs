@@ -16,14 +16,15 @@ mod sources;
 mod tenants;
 mod unwrap;
 
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::{Awaited, Codec, build_all};
+use crate::{Awaited, Codec, NoCall, build_all};
 use bytes::Bytes;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
-use redrive_core::record::decoded::{DecodeError, Decoded, Found, Undecodable};
+use redrive_core::record::decoded::{DecodeError, Decoded, Found, Undecodable, fields_in};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
 use redrive_registry_testkit::Stub;
@@ -120,6 +121,31 @@ impl Lab {
     fn read(&mut self, record: Record) -> Result<Decoded, Undecodable> {
         self.records.push(record);
         self.finish().remove(0)
+    }
+
+    /// Why a record waits for another topology, before it is admitted or before its call.
+    fn unsettled(&mut self, record: Record) -> Option<String> {
+        let mut records = [record.clone()];
+        let mut awaited = Awaited::default();
+        until("its schema is known", || {
+            self.codec
+                .decode_lane(Lane::Source, &mut records, &mut awaited)
+                == 1
+                || awaited.unsettled().is_some()
+        });
+        if awaited.unsettled().is_some() || !self.codec.take_filtered().is_empty() {
+            return awaited.unsettled().map(ToString::to_string);
+        }
+        let mut delivery = unwrap::delivery_of(record);
+        let found = fields_in(&records[0].decoded).and_then(|found| found.operation_id.as_ref());
+        Arc::make_mut(&mut delivery.envelope).identity.operation_id =
+            found.and_then(Found::name).cloned();
+        let Err(NoCall::Failed(failure)) = self.codec.prepare_call(&mut delivery, &mut awaited)
+        else {
+            return None;
+        };
+        assert!(failure.cause.is_unsettled(), "{failure:?}");
+        Some(failure.detail)
     }
 
     /// The error message once the registry blocks a record.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::Codec;
 use crate::connect::{Object, text};
 use crate::document::{Document, SchemaResolver};
-use crate::filter::warning;
+use crate::filter::doubt;
 use crate::frame::{RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
 use crate::registry::Awaited;
@@ -24,7 +24,6 @@ use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, Record};
 use redrive_core::state::Held;
-use redrive_core::worker::data_warning::DataWarnings;
 use redrive_core::worker::event::Delivery;
 use redrive_topology::model::Unwrap;
 
@@ -205,12 +204,16 @@ impl Unwrapped {
             .and_then(|value| Some((value, value.payload()?)))
         {
             Some((value, payload)) if is_debezium => {
-                let event = debezium::event(payload, fields, &mut resolver.null_columns)
-                    .map_err(|why| value.is(&why))?;
+                let event = debezium::event(
+                    payload,
+                    (fields, parts.view().headers),
+                    &mut resolver.null_columns,
+                )
+                .map_err(|why| value.is(&why))?;
                 resolver.tables.remember(&event, fields, topic);
                 event
             }
-            Some((value, payload)) => flattened::event(value, payload, resolver.deleted_flag)?,
+            Some((value, payload)) => flattened::event(value, payload, resolver)?,
             None if is_debezium => resolver.tables.tombstone(fields, topic),
             None => Change::Delete.into(),
         };
@@ -239,51 +242,58 @@ impl Unwrapped {
         })
     }
 
-    /// Whether the record ends as filtered, without a call.
-    pub(super) fn is_excluded(&self, filter: Option<&Filter>, topic: &str) -> bool {
-        let record = |value| TopicRecord {
-            topic,
-            view: RecordView {
-                key: self.key.as_deref(),
-                headers: &self.event.headers,
-                value,
-            },
+    /// Whether the record ends as filtered, without a call. Fails if that is in doubt.
+    pub(super) fn excluded(
+        &self,
+        filter: Option<&Filter>,
+        topic: &str,
+        resolver: &SchemaResolver,
+        awaited: &mut Awaited,
+    ) -> Result<bool, DecodeError> {
+        let row = match &self.event.change {
+            Change::None => return Ok(true),
+            Change::Row(row) | Change::Incomplete { row, .. } => Some(row),
+            Change::Delete | Change::Truncate | Change::NoDocument => None,
         };
-        let matches = match (&self.event.change, filter) {
-            (Change::None, _) => Some(false),
-            (_, None) => Some(true),
-            (Change::Row(row) | Change::Incomplete { row, .. }, Some(filter)) => {
-                record(ValueView::Json(row)).matches_known(filter, &|part| self.is_available(part))
-            }
-            (Change::Delete, Some(filter)) => record(ValueView::Tombstone).matches(filter),
-            // A condition on a column must not hide these.
-            (Change::Truncate | Change::NoDocument, Some(filter)) => {
-                record(ValueView::Undecoded).matches_undecoded_key(filter)
-            }
+        let Some(filter) = filter else {
+            return Ok(false);
         };
-        matches == Some(false)
-    }
-
-    /// Call it only for a record that the filter excludes.
-    pub(super) fn warn_of_exclusion(&self, filter: &Filter, topic: &str, warnings: &DataWarnings) {
-        let Change::Row(row) = &self.event.change else {
-            return;
+        let is_delete = matches!(self.event.change, Change::Delete);
+        let value = match row {
+            Some(row) => ValueView::Json(row),
+            None if is_delete => ValueView::Tombstone,
+            None => ValueView::Undecoded,
         };
         let view = RecordView {
             key: self.key.as_deref(),
             headers: &self.event.headers,
-            value: ValueView::Json(row),
-        };
-        // With Avro, a row has every column of its schema.
-        let schema_without = |place: &Pointer| {
-            let schema = SchemaName::Id(self.schema_id?);
-            let columns = Object::parse(str::from_utf8(row).ok()?)?;
-            let column = columns.get(&place.steps().first()?.name);
-            column.is_none().then_some(schema)
+            value,
         };
         let record = TopicRecord { topic, view };
-        warning::of_missing_fields(filter, record, schema_without, warnings);
-        warning::of_notations(filter, record, warnings);
+        let passes = if row.is_some() || is_delete {
+            record.passes(filter, &|part| self.is_available(part))
+        } else {
+            // A condition on a column must not hide these.
+            record.passes_undecoded_key(filter)
+        };
+        if passes != Some(false) {
+            return Ok(false);
+        }
+        // With Avro, a row has every column of its schema that is available.
+        let schema_without = |place: &Pointer| {
+            let schema = SchemaName::Id(self.schema_id?);
+            let name: &str = &place.steps().first()?.name;
+            let columns = Object::parse(str::from_utf8(row?).ok()?)?;
+            let is_unavailable = self.event.unavailable.iter().any(|column| column == name);
+            (columns.get(name).is_none() && !is_unavailable).then_some(schema)
+        };
+        doubt::check(filter, record, schema_without, resolver, awaited)?;
+        Ok(true)
+    }
+
+    /// Whether the handler gets a row without some of its columns.
+    pub(super) fn lacks_columns(&self) -> bool {
+        matches!(self.event.change, Change::Row(_)) && !self.event.unavailable.is_empty()
     }
 
     fn is_available(&self, part: &RecordPart) -> bool {
@@ -338,14 +348,15 @@ impl Unwrapped {
         })
     }
 
-    /// Follows the header that routes see, so that the guard and the handler cannot disagree.
+    /// Follows the header that routes see, so that the guard and the handler cannot disagree. A row
+    /// with an ambiguous null may become partial with the next topology, so it supersedes nothing.
     fn completeness(&self) -> Completeness {
         let is_partial = self
             .event
             .headers
             .iter()
             .any(|header| header.name == cdc::PARTIAL);
-        if is_partial || self.row().is_err() {
+        if is_partial || !self.event.ambiguous.is_empty() || self.row().is_err() {
             Completeness::Partial
         } else {
             Completeness::Complete

@@ -21,12 +21,12 @@ use tokio::time::Instant;
 
 use crate::http::client::{EndpointClient, HttpRequest};
 use crate::http::credentials::Recipients;
-use crate::http::delete_check::DeleteCheck;
 use crate::http::jobs::Jobs;
 use crate::http::outcome::ResponseReader;
 use crate::http::recording::Recording;
 use crate::http::request::RequestTemplate;
 use crate::http::response_body::FullResponse;
+use crate::http::route_check::RouteCheck;
 use crate::http::routes::Routes;
 use crate::http::signature::{Nonce, Signer};
 use crate::http::token::BearerToken;
@@ -46,7 +46,6 @@ pub mod client;
 mod code;
 mod connection;
 mod credentials;
-mod delete_check;
 mod error_message;
 mod http1;
 mod http2;
@@ -59,6 +58,7 @@ mod proxy;
 pub mod recording;
 mod request;
 mod response_body;
+mod route_check;
 mod routes;
 mod signature;
 mod token;
@@ -80,7 +80,7 @@ pub(super) struct EndpointHandler {
     client: Arc<EndpointClient>,
     template: RequestTemplate,
     routes: Routes,
-    delete_check: DeleteCheck,
+    route_check: RouteCheck,
     warnings: DataWarnings,
     body_part: Option<Pointer>,
     recipients: Recipients,
@@ -121,7 +121,7 @@ impl EndpointHandler {
             .unwrap_or(HttpHandler::MAX_RESPONSE_SIZE);
         Ok(Self {
             routes: Routes::new(&spec.routes, (template.url(), &client), connect)?,
-            delete_check: DeleteCheck::new(pipeline, warnings),
+            route_check: RouteCheck::new(pipeline),
             jobs: Jobs::new(spec, template.url())?,
             undeclared_jobs: (!spec.declares_jobs).then(UndeclaredJobs::default),
             warnings: warnings.clone(),
@@ -228,7 +228,9 @@ impl EndpointHandler {
     async fn execute(&self, delivery: &mut Delivery) -> Result<(FullResponse, Uri), Outcome> {
         let record = routes::view(delivery);
         let (index, route) = self.routes.find(&record).unzip();
-        self.delete_check.inspect(&record, index);
+        if let Some(why) = self.route_check.doubt(&record, index) {
+            return Err(Outcome::Failed(why.before_call()));
+        }
         let (client, method, url) = match route.map(|route| (route, route.url(delivery))) {
             None => (&self.client, Method::POST, self.template.uri().clone()),
             Some((route, Ok(url))) => (&route.client, route.method.clone(), url),

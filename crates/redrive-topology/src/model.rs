@@ -16,6 +16,7 @@ use redrive_core::text::url;
 use redrive_core::time::Timestamp;
 
 pub use accepted::{Accepted, BodyField, JobName, JobRule, Poll, PollMeaning, PollUrl};
+pub use assumption::Assumption;
 pub use http_handler::{
     CloudEvents, FRAMING_HEADERS, HttpHandler, HttpProtocol, IDENTITY_HEADERS, OutputHeaders,
 };
@@ -29,6 +30,7 @@ pub use topic_config::{Override, TopicConfig, TopicOverrides};
 pub use verify::{Verify, VerifyMethod, VerifyStatus};
 
 mod accepted;
+mod assumption;
 mod http_handler;
 mod id_basis;
 mod login;

@@ -7,7 +7,7 @@ use crate::code::Code;
 use crate::handler::{self, BODY, HANDLER, HTTP};
 use crate::key::{Key, Setting, key, required, table};
 use crate::kind::{Numbers, OneOrMore, OrWord, Parsed, SWITCH, Shaped, TEXT};
-use crate::model::{Body, Format, OutputSchema, Payload, RootBytes};
+use crate::model::{Assumption, Body, Format, OutputSchema, Payload, RootBytes};
 use crate::output::OUTPUT;
 use crate::parser::ParseResult;
 use crate::section::{Field, Section};
@@ -52,6 +52,8 @@ pub(super) fn read(
     Ok(Payload {
         unwrap,
         null_means_unchanged: unwrap::null_means_unchanged(pipeline, unwrap),
+        null_means_null: unwrap::null_means_null(pipeline, unwrap),
+        assumptions: ASSUME.read(pipeline),
         skips_schema_validation: !SCHEMA_VALIDATION.read(pipeline),
         avro_root_bytes: AVRO_ROOT_BYTES.read(pipeline),
         avro_union_names: AVRO_UNION_NAMES.read(pipeline),
@@ -279,12 +281,33 @@ pub(crate) const AVRO_ROOT_BYTES: Setting<RootBytes> = key(
 )
 .with_default("unambiguous");
 
-pub(crate) const AVRO_UNION_NAMES: Setting<bool> = key(
+pub(crate) const AVRO_UNION_NAMES: Key<bool> = key(
     "avro-union-names",
     &SWITCH,
-    "Whether the JSON of a value [names the record](payloads.md#unions-of-records) in an Avro union of several records. Default: {default}.",
+    "Whether the JSON of a value [names the record](payloads.md#unions-of-records) in an Avro union of several records. Without this key it does not, and a record that looks like another one of its union waits.",
+);
+
+const fn word(assumption: Assumption) -> (&'static str, Assumption) {
+    (assumption.as_str(), assumption)
+}
+
+const ASSUMPTIONS: [(&str, Assumption); Assumption::ALL.len()] = [
+    word(Assumption::MissingFieldIsNoMatch),
+    word(Assumption::OtherNotationIsNoMatch),
+    word(Assumption::SmallDueTimeIsPast),
+    word(Assumption::ZeroIsAnId),
+    word(Assumption::HandlerDecrypts),
+    word(Assumption::HandlerReadsDeletedFlag),
+    word(Assumption::UrlsIdentifyRows),
+    word(Assumption::PartialRowsAreIndependent),
+];
+
+pub(crate) const ASSUME: Setting<Vec<Assumption>> = key(
+    "assume",
+    &OneOrMore(ASSUMPTIONS),
+    "What is meant by [ambiguous records](ambiguous-records.md), which otherwise wait. Default: {default}.",
 )
-.with_default("false");
+.with_default("[]");
 
 pub(crate) const ENCODE: Setting<bool> = key(
     "encode",

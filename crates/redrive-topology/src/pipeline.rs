@@ -332,6 +332,8 @@ pub(crate) const PIPELINE_TABLE: TableKeys = TableKeys {
         payload::DECODE_KEY.entry,
         unwrap::UNWRAP.entry,
         unwrap::NULL_MEANS_UNCHANGED.entry,
+        unwrap::NULL_MEANS_NULL.entry,
+        payload::ASSUME.entry,
         payload::DECODE_SCHEMAS.entry,
         payload::SCHEMA_VALIDATION.entry,
         payload::AVRO_ROOT_BYTES.entry,

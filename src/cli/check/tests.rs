@@ -487,7 +487,7 @@ fn only_the_latest_guard_warns_that_a_later_record_cancels_a_delayed_one() {
 #[test]
 fn the_strict_guard_is_a_safe_order_for_debezium() {
     for (order, warns) in [
-        ("while-retrying = 'park'", true),
+        ("while-retrying = 'overtake'", true),
         ("guard = 'strict'", false),
     ] {
         let keys = format!("decode = 'json'\nunwrap = 'debezium'\norder.{order}");

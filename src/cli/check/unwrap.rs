@@ -2,10 +2,10 @@
 
 use crate::cli::check::handler::conditions;
 use redrive_core::config::policy::{OrderMode, Source};
+use redrive_core::record::HeaderName;
 use redrive_core::record::cdc::{self, SOURCE_FIELD};
-use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView, parts};
+use redrive_core::record::filter::{RecordPart, parts};
 use redrive_core::record::pointer::Pointer;
-use redrive_core::record::{Header, HeaderName};
 use redrive_topology::model::{Format, Pipeline, Placeholder, Route, Unwrap};
 
 pub(super) fn warnings(pipeline: &Pipeline) -> Vec<String> {
@@ -33,7 +33,9 @@ fn of_order(pipeline: &Pipeline) -> [(bool, &'static str); 3] {
     let is_column = |source: &Source| matches!(source, Source::Value(pointer) if names(pointer).first() != Some(&SOURCE_FIELD));
     [
         (
-            !order.is_strict() && (!order.parks() || !matches!(order.mode, OrderMode::Latest(_))),
+            !order.is_strict()
+                && !matches!(order.mode, OrderMode::Key)
+                && (!order.parks() || !matches!(order.mode, OrderMode::Latest(_))),
             "Debezium leaves unchanged large columns out of an update, so an update that is applied \
              before a failed record can lose them; set \
              `order = { guard = \"latest\", version = \"offset\", while-retrying = \"park\" }`",
@@ -51,7 +53,7 @@ fn of_order(pipeline: &Pipeline) -> [(bool, &'static str); 3] {
     ]
 }
 
-fn of_requests(pipeline: &Pipeline) -> [(bool, &'static str); 4] {
+fn of_requests(pipeline: &Pipeline) -> [(bool, &'static str); 2] {
     let routes = pipeline.handler.routes();
     let reads = |route: &Route, names: &[HeaderName]| {
         let mut parts = route.when.iter().flat_map(parts);
@@ -66,23 +68,9 @@ fn of_requests(pipeline: &Pipeline) -> [(bool, &'static str); 4] {
             "`{key}` is a JSON object, such as `{\"id\":7}`; name its column, as in `{key:/id}`",
         ),
         (
-            routes.iter().any(|route| route.method == "PUT")
-                && !patches().any(|route| reads(route, &partial) || reads(route, &[cdc::OP])),
-            "a PUT erases the large columns that an update leaves out; unless every table has \
-             REPLICA IDENTITY FULL, add a PATCH route with `when.exact.header.cdc-partial = \"true\"`",
-        ),
-        (
             patches().any(|route| route.success_statuses.contains(&404) && !reads(route, &partial)),
             "a PATCH that accepts 404 loses a row whose insert has failed; restrict it with \
              `when.exact.header.cdc-partial = \"true\"`, and send other updates as PUT",
-        ),
-        (
-            pipeline
-                .filter
-                .as_ref()
-                .is_some_and(drops_deletes_by_column),
-            "a delete has no columns, so the filter excludes every delete; write \
-             `filter.any = [{ tombstone = true }, {…}]`",
         ),
     ]
 }
@@ -120,23 +108,6 @@ fn of_part(part: &RecordPart, unwrap: Unwrap) -> Option<String> {
         }
         RecordPart::Key => None,
     }
-}
-
-/// A filter that excludes deletes whatever their columns are does so on purpose.
-fn drops_deletes_by_column(filter: &Filter) -> bool {
-    let view = RecordView {
-        key: None,
-        headers: &[Header {
-            name: cdc::OP,
-            value: Some("delete".into()),
-        }],
-        value: ValueView::Tombstone,
-    };
-    let delete = TopicRecord { topic: "", view };
-    let is_op = |part: &RecordPart| *part == RecordPart::Header(cdc::OP);
-    let is_op_or_column = |part: &RecordPart| is_op(part) || matches!(part, RecordPart::Field(_));
-    delete.matches_known(filter, &is_op_or_column) == Some(false)
-        && delete.matches_known(filter, &is_op).is_none()
 }
 
 fn names(pointer: &Pointer) -> Vec<&str> {

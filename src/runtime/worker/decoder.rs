@@ -6,8 +6,10 @@
 //!
 //! Where topics take turns, that would stop them all. So once its lookup has failed, a source record
 //! goes to the engine undecoded, to be deferred.
+//!
+//! A record waits in the same way if only another topology can say whether the filter excludes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder};
 use redrive_core::config::policy::{OrderKey, Policy};
@@ -185,7 +187,7 @@ impl Decoder {
         self.deferred.retain(|_, awaited| awaited.retain_pending());
         let mut blocked = BTreeMap::<_, SchemaErrors>::new();
         let mut add = |partition: Partition, topic: Option<&str>, awaited: &Awaited| {
-            if let Some(error) = awaited.hindrance() {
+            if let Some(error) = awaited.lookup_error() {
                 let topic = if self.has_sources { topic } else { None };
                 let message = match topic {
                     Some(topic) => format!("source topic `{}`: {error}", topic.escape_debug()),
@@ -220,6 +222,35 @@ impl Decoder {
             }
         }
         blocked
+    }
+
+    /// Why records wait for another topology before they reach the engine.
+    pub(crate) fn unsettled_tasks(&self) -> BTreeMap<Partition, BTreeSet<String>> {
+        let mut unsettled = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut add = |task: Partition, awaited: &Awaited| {
+            if let Some(why) = awaited.unsettled() {
+                unsettled.entry(task).or_default().insert(why.to_string());
+            }
+        };
+        for (id, (_, awaited)) in &self.withheld {
+            add(id.partition, awaited);
+        }
+        for ((task, _), awaited) in &self.deferred {
+            add(*task, awaited);
+        }
+        for (task, awaited) in &self.calls {
+            add(*task, awaited);
+        }
+        for (task, (.., awaited)) in &self.loads {
+            add(*task, awaited);
+        }
+        for (task, (.., awaited)) in &self.held {
+            add(*task, awaited);
+        }
+        for (task, (.., awaited)) in &self.scans {
+            add(*task, awaited);
+        }
+        unsettled
     }
 
     /// Drops the state of a closed task.
@@ -476,6 +507,20 @@ mod tests {
             assert_eq!(load.filtered, [Offset(7)]);
             assert_eq!(load.records[0].decoded.is_some(), is_decoded, "{from:?}");
         }
+    }
+
+    #[test]
+    fn a_record_that_the_filter_may_be_meant_to_keep_is_withheld_with_the_later_ones() {
+        let mut decoder = decoder("filter.exact.json.'/n' = 1");
+        let id = LaneId {
+            partition: Partition(0),
+            lane: Lane::Source,
+        };
+        let records = [r#"{"n":2}"#, r#"{"n":1.0}"#, r#"{"n":1}"#].map(record);
+        assert_eq!(decoder.admit(id, records.into()).len(), 1);
+        assert_eq!(decoder.take_filtered().len(), 1);
+        assert!(decoder.withholds(id) && decoder.blocked_tasks().is_empty());
+        assert_eq!(decoder.unsettled_tasks()[&id.partition].len(), 1);
     }
 
     #[test]

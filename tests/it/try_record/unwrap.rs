@@ -122,14 +122,8 @@ fn check_warns_about_each_edit_of_the_recipe_that_loses_changes() {
             "filter.exact.json.'/after/n' = 1\nstart",
             "is in the envelope",
         ),
-        (
-            "start ",
-            "filter.exact.json.'/n' = 1\nstart",
-            "excludes every delete",
-        ),
         ("{key:/id}", "{key:/payload/id}", "is in the envelope"),
         ("{key:/id}", "{key}", "name its column"),
-        (r#""PATCH""#, "'PUT'", "a PUT erases"),
         (partial, "cdc-op = 'update'", "a PATCH that accepts 404"),
         (partial, "cdc_partial = 'true'", "no header `cdc_partial`"),
         (r#""debezium""#, "'connect'", "no header `cdc-partial`"),
@@ -138,16 +132,6 @@ fn check_warns_about_each_edit_of_the_recipe_that_loses_changes() {
         assert!(
             text.contains(warning) && !clean.contains(warning),
             "{new}: {text}"
-        );
-    }
-    for filter in [
-        "any = [{ tombstone = true }, { exact.json.'/n' = 1 }]",
-        "tombstone = false",
-    ] {
-        let text = check(&recipe.replace("start ", &format!("filter.{filter}\nstart")));
-        assert!(
-            text.contains("filter") && !text.contains("every delete"),
-            "{text}"
         );
     }
 }

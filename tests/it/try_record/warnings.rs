@@ -1,4 +1,4 @@
-//! Warnings about the data of a record, and the refusal of an output schema with an encryption rule.
+//! Records that wait until the topology says what they mean, and the refusal of an output schema with an encryption rule.
 
 use redrive_registry_testkit::{Stub, counted, framed, long};
 use serde_json::{Value, json};
@@ -10,14 +10,16 @@ const KEY: &str = r#"{"id":7,"state":"open"}"#;
 const INSERT: &str = r#"{"op":"c","after":{"id":7,"state":"open"},"source":{"table":"orders"}}"#;
 const FULL: &str = "REPLICA IDENTITY FULL";
 
-/// The warnings of a run that succeeds, one per line, each with its hint.
-fn warnings(fixture: &Fixture, arguments: &[&str]) -> String {
-    let (code, report) = fixture.json(arguments);
-    assert_eq!(code, 0, "{report}");
-    let text = |field: &Value| field.as_str().unwrap().to_owned();
-    let all = report["warnings"].as_array().into_iter().flatten();
-    all.map(|warning| text(&warning["message"]) + "; " + &text(&warning["hint"]) + "\n")
-        .collect()
+/// Why a worker would keep the record waiting. Empty if the record succeeds or is filtered.
+fn doubt(fixture: &Fixture, arguments: &[&str]) -> String {
+    let calls = fixture.server.seen().len();
+    let run = fixture.run(arguments);
+    let Some((_, why)) = run.stderr.split_once("would keep this record waiting: ") else {
+        assert_eq!(run.code, 0, "{}{}", run.stdout, run.stderr);
+        return String::new();
+    };
+    assert!(run.code != 0 && fixture.server.seen().len() == calls);
+    why.to_owned()
 }
 
 fn routed(keys: &str, routes: &str) -> Fixture {
@@ -29,7 +31,7 @@ fn delete_route(url: &str) -> String {
 }
 
 #[test]
-fn the_first_record_shows_that_a_delete_ignores_a_key_field() {
+fn every_record_waits_if_the_url_of_its_delete_ignores_a_key_field() {
     let connect = DEBEZIUM.replace("debezium", "connect");
     let plain = "decode-key = 'json'\nretry.tiers = ['5s']\n";
     let delete = delete_route("/orders/{key:/id}");
@@ -41,7 +43,7 @@ fn the_first_record_shows_that_a_delete_ignores_a_key_field() {
     ] {
         let fixture = routed(keys, &route);
         for value in [&["--value", INSERT][..], &["--tombstone"]] {
-            let found = warnings(&fixture, &[&["--key", KEY], value].concat());
+            let found = doubt(&fixture, &[&["--key", KEY], value].concat());
             assert!(found.contains("ignores the key field `state`"), "{found}");
             assert!(found.contains("`{key:/state}`") && !found.contains("open"));
             assert_eq!(found.lines().count(), 1, "{found}");
@@ -54,15 +56,15 @@ fn a_delete_for_a_row_with_a_flag_is_checked_too() {
     let route = "{ when.exact.json.'/gone' = true, method = 'DELETE', url = '/orders/{json:/id}' }";
     let fixture = routed(&DEBEZIUM.replace("debezium", "connect"), route);
     let run = fixture.run(&["--key", KEY, "--value", r#"{"id":7,"gone":true}"#]);
-    let expected = "warning: route 1 (DELETE) ignores the key field `state`";
+    let expected = "waiting: route 1 (DELETE) ignores the key field `state`";
     assert!(run.stderr.contains(expected), "{}", run.stderr);
 }
 
 #[test]
-fn a_flattened_delete_that_no_route_takes_gives_a_warning() {
+fn a_flattened_delete_that_no_route_takes_waits() {
     let put = "{ method = 'PUT', url = '/{key}' }";
     let by_flag = "{ when.exact.json.'/__deleted' = 'true', url = '/{key}' }";
-    for (routes, deleted, warns) in [
+    for (routes, deleted, waits) in [
         (put.to_owned(), true, true),
         (put.to_owned(), false, false),
         (by_flag.to_owned(), true, false),
@@ -70,13 +72,13 @@ fn a_flattened_delete_that_no_route_takes_gives_a_warning() {
     ] {
         let fixture = routed(&DEBEZIUM.replace("debezium", "connect"), &routes);
         let row = format!(r#"{{"id":7,"name":null,"__deleted":"{deleted}"}}"#);
-        let found = warnings(&fixture, &["--key", KEY, "--value", &row]);
-        assert_eq!(found.contains("no route takes deletes"), warns, "{routes}");
+        let found = doubt(&fixture, &["--key", KEY, "--value", &row]);
+        assert_eq!(found.contains("no route takes deletes"), waits, "{routes}");
     }
 }
 
 #[test]
-fn a_route_that_identifies_the_whole_key_gives_no_warning() {
+fn a_route_that_identifies_the_whole_key_is_taken() {
     let routed_key = r#"{"id":7,"__dbz__physicalTableIdentifier":"db.public.orders"}"#;
     let by_table = "{ when.exact.header.cdc-table = 'orders', url = '/{key:/id}/{key:/state}' }, ";
     let by_state = "{ when.exact.key.'/state' = 'open', method = 'DELETE', url = '/{key:/id}' }";
@@ -89,14 +91,14 @@ fn a_route_that_identifies_the_whole_key_gives_no_warning() {
         (KEY, "{ url = '/{key:/id}/events' }".to_owned()),
         (routed_key, delete_route("/{header:cdc-table}/{key:/id}")),
     ] {
-        let found = warnings(
+        let found = doubt(
             &routed(DEBEZIUM, &routes),
             &["--key", key, "--value", INSERT],
         );
         assert_eq!(found, "", "{routes}");
     }
     let without_table = routed(DEBEZIUM, &delete_route("/{key:/id}"));
-    let found = warnings(&without_table, &["--key", routed_key, "--tombstone"]);
+    let found = doubt(&without_table, &["--key", routed_key, "--tombstone"]);
     assert!(found.contains("`{header:cdc-table}`"), "{found}");
 }
 
@@ -105,7 +107,7 @@ fn the_fields_of_a_compound_mongodb_id_are_checked() {
     let key = json!({"id": r#"{"shop": 1,"n": 2}"#}).to_string();
     let found = |url: &str| {
         let fixture = routed(DEBEZIUM, &delete_route(url));
-        warnings(&fixture, &["--key", &key, "--tombstone"])
+        doubt(&fixture, &["--key", &key, "--tombstone"])
     };
     let partly = found("/{key:/id/n}");
     assert!(partly.contains("`{key:/id/shop}`"), "{partly}");
@@ -113,10 +115,10 @@ fn the_fields_of_a_compound_mongodb_id_are_checked() {
 }
 
 #[test]
-fn a_warning_escapes_the_control_characters_of_a_name() {
+fn a_message_escapes_the_control_characters_of_a_name() {
     let fixture = routed(DEBEZIUM, &delete_route("/{key:/id}"));
     let key = r#"{"id":7,"a\u001b[2J\n":1}"#;
-    let found = warnings(&fixture, &["--key", key, "--tombstone"]);
+    let found = doubt(&fixture, &["--key", key, "--tombstone"]);
     assert!(found.contains(r"`a\u{1b}[2J\n`"), "{found}");
     assert!(!found.trim_end().contains(char::is_control));
 }
@@ -156,7 +158,7 @@ fn a_null_is_ambiguous_in_the_types_that_have_no_placeholder() {
         (json!({"type": "string"}), false),
     ] {
         let update = event("u", column, Value::Null);
-        let found = warnings(&fixture, &["--value", &update]);
+        let found = doubt(&fixture, &["--value", &update]);
         let parts = ["column `c` of table `items`", FULL, "null-means-unchanged"];
         assert_eq!(
             parts.map(|part| found.contains(part)),
@@ -176,13 +178,14 @@ fn a_null_is_not_ambiguous_in_an_insert_after_a_full_row_or_from_another_databas
         event("u", vector(), json!({"id": 7, "name": "a", "c": [1.5]})),
         event("u", vector(), Value::Null).replace("postgresql", "mysql"),
     ] {
-        assert_eq!(warnings(&fixture, &["--value", &event]), "", "{event}");
+        assert_eq!(doubt(&fixture, &["--value", &event]), "", "{event}");
     }
 }
 
 #[test]
 fn a_listed_column_is_unavailable_unless_the_old_row_shows_otherwise() {
-    let keys = format!("{DEBEZIUM}null-means-unchanged = ['items.c', 'other.name']");
+    let keys =
+        format!("{DEBEZIUM}order = 'latest'\nnull-means-unchanged = ['items.c', 'other.name']");
     let whole = r#"{"c":null,"id":7,"name":"a"}"#;
     for (op, before, is_partial) in [
         ("u", Value::Null, true),
@@ -193,7 +196,7 @@ fn a_listed_column_is_unavailable_unless_the_old_row_shows_otherwise() {
     ] {
         let fixture = Fixture::new(&keys, accepts);
         let event = event(op, array("double", None), before);
-        let found = warnings(&fixture, &["--key", r#"{"id":7}"#, "--value", &event]);
+        let found = doubt(&fixture, &["--key", r#"{"id":7}"#, "--value", &event]);
         let request = fixture.server.only();
         let row = if is_partial {
             r#"{"id":7,"name":"a"}"#
@@ -252,7 +255,7 @@ fn an_output_schema_with_an_encryption_rule_is_refused_before_the_call() {
 }
 
 #[test]
-fn an_input_schema_with_an_encryption_rule_gives_a_warning() {
+fn a_record_whose_schema_has_an_encryption_rule_waits() {
     let registry = Stub::start();
     registry.answers("/schemas/ids/1", with_rule("domainRules", "ENCRYPT", false));
     let fixture = with_registry("retry.tiers = ['5s']\ndecode = 'avro'", &registry);
@@ -261,9 +264,9 @@ fn an_input_schema_with_an_encryption_rule_gives_a_warning() {
         &["--value-file", "-"],
         &framed(1, &long(7)),
     );
-    let expected = "warning: the value's schema `1` has the encryption rule `hide-card`";
+    let expected = "waiting: the value's schema `1` has the encryption rule `hide-card`";
     assert!(
-        run.code == 0 && run.stderr.contains(expected),
+        fixture.server.seen().is_empty() && run.stderr.contains(expected),
         "{}",
         run.stderr
     );
@@ -298,9 +301,9 @@ fn a_null_is_ambiguous_in_avro_too() {
 }
 
 #[test]
-fn a_due_time_that_is_too_small_for_a_date_gives_a_warning() {
+fn a_record_whose_due_time_is_too_small_for_a_date_waits() {
     let fixture = Fixture::new("retry.tiers = ['5s']\ndue.header = 'at'", accepts);
-    for (due, warns) in [
+    for (due, waits) in [
         ("10000", true),
         ("-1", true),
         ("202701031200", true),
@@ -310,14 +313,14 @@ fn a_due_time_that_is_too_small_for_a_date_gives_a_warning() {
         ("0001-01-01T00:00:00Z", false),
     ] {
         let header = format!("at={due}");
-        let found = warnings(&fixture, &["--value", "1", "--header", &header]);
-        assert_eq!(found.contains("header `at`"), warns, "{due}: {found}");
+        let found = doubt(&fixture, &["--value", "1", "--header", &header]);
+        assert_eq!(found.contains("header `at`"), waits, "{due}: {found}");
     }
 }
 
 #[test]
-fn a_filter_that_excludes_a_record_only_for_its_notation_gives_a_warning() {
-    for (filter, header, value, warns) in [
+fn a_record_that_a_filter_misses_only_for_its_notation_waits() {
+    for (filter, header, value, waits) in [
         ("exact.header.type = 'order'", r#"type="order""#, "1", true),
         ("prefix.header.type = 'or'", r#"type="order""#, "1", true),
         ("exact.header.type = 'order'", r#"type="other""#, "1", false),
@@ -328,9 +331,68 @@ fn a_filter_that_excludes_a_record_only_for_its_notation_gives_a_warning() {
     ] {
         let keys = format!("decode = 'json'\nretry.tiers = []\nfilter.{filter}");
         let fixture = Fixture::new(&keys, accepts);
-        let found = warnings(&fixture, &["--value", value, "--header", header]);
-        assert_eq!(found.contains("the filter"), warns, "{filter}: {found}");
+        let found = doubt(&fixture, &["--value", value, "--header", header]);
+        assert_eq!(found.contains("the filter"), waits, "{filter}: {found}");
         assert!(fixture.server.seen().is_empty());
+    }
+}
+
+#[test]
+fn the_line_that_a_message_names_lets_the_record_through() {
+    let connect = DEBEZIUM.replace("debezium", "connect");
+    let by_id = format!(
+        "{DEBEZIUM}handler.http.routes = [{}]",
+        delete_route("/{key:/id}")
+    );
+    let vector = event("u", array("float", None), Value::Null);
+    let due = "retry.tiers = ['5s']\ndue.header = 'at'";
+    for (keys, arguments, line) in [
+        (
+            by_id.as_str(),
+            ["--key", KEY, "--value", INSERT],
+            r#"assume = ["urls-identify-rows"]"#,
+        ),
+        (
+            &connect,
+            ["--key", KEY, "--value", r#"{"__deleted":true}"#],
+            r#"assume = ["handler-reads-deleted-flag"]"#,
+        ),
+        (
+            DEBEZIUM,
+            ["--key", KEY, "--value", &vector],
+            r#"null-means-null = ["items.c"]"#,
+        ),
+        (
+            due,
+            ["--value", "1", "--header", "at=30"],
+            r#"assume = ["small-due-time-is-past"]"#,
+        ),
+    ] {
+        let why = doubt(&Fixture::new(keys, accepts), &arguments);
+        assert!(why.contains(&format!("`{line}`")), "{why}");
+        let told = Fixture::new(&format!("{keys}\n{line}"), accepts);
+        assert_eq!(doubt(&told, &arguments), "");
+        assert_eq!(told.server.seen().len(), 1);
+    }
+}
+
+#[test]
+fn a_partial_row_waits_for_a_route_that_is_meant_for_it() {
+    let update = r#"{"op":"u","after":{"id":7,"text":"__debezium_unavailable_value"}}"#;
+    let put = "{ method = 'PUT', url = '/{key:/id}' }";
+    let meant = "{ when.exact.header.cdc-partial = 'true', method = 'PUT', url = '/{key:/id}' }";
+    for (route, event, waits) in [
+        (put, update, true),
+        (put, INSERT, false),
+        (meant, update, false),
+    ] {
+        let fixture = routed(&format!("{DEBEZIUM}order = 'latest'\n"), route);
+        let why = doubt(&fixture, &["--key", r#"{"id":7}"#, "--value", event]);
+        assert_eq!(
+            why.contains("route 1 (PUT) would erase"),
+            waits,
+            "{route}: {why}"
+        );
     }
 }
 

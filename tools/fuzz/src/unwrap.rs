@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use redrive_codec::json::Finder;
-use redrive_codec::{Awaited, Codec};
+use redrive_codec::{Awaited, Codec, NoCall};
 use redrive_core::record::Record;
 use redrive_core::record::cdc;
 use redrive_core::record::completeness::Completeness;
@@ -69,7 +69,7 @@ pub(crate) fn parse(input: &[u8]) -> Result<(), String> {
     result
 }
 
-/// Panics unless an admitted record reaches the handler as JSON, and the engine and the handler
+/// Panics unless an admitted record waits or reaches the handler as JSON, and the engine and the handler
 /// agree on whether it is partial.
 fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
     let mut records = [Record {
@@ -89,9 +89,11 @@ fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
     if let Some(Err(DecodeError::Never(undecodable))) = record.decoded.as_deref() {
         return Err(undecodable.detail.clone());
     }
-    let is_prepared = codec
-        .prepare_call(&mut delivery, &mut Awaited::default())
-        .is_ok();
+    let prepared = codec.prepare_call(&mut delivery, &mut Awaited::default());
+    if matches!(&prepared, Err(NoCall::Failed(failure)) if failure.cause.is_unsettled()) {
+        return Ok(());
+    }
+    let is_prepared = prepared.is_ok();
     assert_eq!(is_prepared, codec.take_filtered().is_empty());
     let rendered = codec.render(&record);
     for json in delivery

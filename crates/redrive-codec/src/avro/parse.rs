@@ -61,11 +61,14 @@ impl Schema {
             .fields
             .iter()
             .try_fold(TypeId(0), |_, field| graph.add(&field.schema))?;
-        Ok(Self {
+        let mut schema = Self {
             types: graph.types,
             root,
+            has_look_alikes: false,
             connect: Types::of_avro(fields.iter().map(|field| &field["type"])).into(),
-        })
+        };
+        schema.has_look_alikes = schema.finds_look_alikes();
+        Ok(schema)
     }
 }
 

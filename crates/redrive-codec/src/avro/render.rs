@@ -14,16 +14,33 @@ pub(super) fn to_json(
     bytes: &[u8],
     names: UnionNames,
 ) -> Result<Vec<u8>, NotAvro> {
+    Ok(render(schema, bytes, names)?.json)
+}
+
+/// The names of two records of a union that have the same fields, if the value has one of them.
+pub(crate) fn look_alikes<'a>(schema: &'a Schema, bytes: &'a [u8]) -> Option<[&'a str; 2]> {
+    if !schema.has_look_alikes {
+        return None;
+    }
+    render(schema, bytes, UnionNames::Omitted).ok()?.look_alikes
+}
+
+fn render<'a>(
+    schema: &'a Schema,
+    bytes: &'a [u8],
+    names: UnionNames,
+) -> Result<Render<'a>, NotAvro> {
     let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
     let mut render = Render {
         cursor: DatumCursor::new(schema, bytes),
         schema,
         names,
         json,
+        look_alikes: None,
     };
     render.value(schema.root, 0)?;
     render.cursor.end()?;
-    Ok(render.json)
+    Ok(render)
 }
 
 struct Render<'a> {
@@ -31,6 +48,7 @@ struct Render<'a> {
     schema: &'a Schema,
     names: UnionNames,
     json: Vec<u8>,
+    look_alikes: Option<[&'a str; 2]>,
 }
 
 impl Render<'_> {
@@ -48,6 +66,14 @@ impl Render<'_> {
             Item::Array(items) => self.blocks(*b"[]", items, depth)?,
             Item::Map(values) => self.blocks(*b"{}", values, depth)?,
             Item::Record(name, fields) => {
+                if self.schema.has_look_alikes
+                    && self.look_alikes.is_none()
+                    && let Type::Union(branches) = self.schema.type_of(of)
+                    && let Some(other) = self.schema.look_alike(branches, name, fields)
+                {
+                    // In one order, so that both records wait for the same reason.
+                    self.look_alikes = Some([name.min(other), name.max(other)]);
+                }
                 self.json.push(b'{');
                 if self.names == UnionNames::Written
                     && let Type::Union(branches) = self.schema.type_of(of)

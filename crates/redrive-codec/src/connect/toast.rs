@@ -28,8 +28,9 @@ const LARGE_STRUCTS: [&str; 3] = ["Geometry", "Geography", "SparseDoubleVector"]
 /// The columns without a placeholder in the schema of a change event, or in that of its row.
 pub(super) fn columns_without_placeholder(schema: &Value) -> BTreeSet<String> {
     let rows = fields(schema).filter(|(name, _)| ["before", "after"].contains(name));
-    // In Avro, an event can refer to a separate schema for its row.
-    let own = (schema["name"] == "Value").then_some(schema);
+    // In Avro, an event can refer to a separate schema for its row. A flattened row is its own.
+    let name = schema["name"].as_str().unwrap_or_default();
+    let own = (name.rsplit('.').next() == Some("Value")).then_some(schema);
     let columns = rows.map(|(_, row)| row).chain(own).flat_map(fields);
     let found = columns.filter(|(_, of)| {
         if of["type"] == "array" {

@@ -5,7 +5,9 @@ use schema_registry_converter::schema_registry_common::RawRegisteredSchema;
 use serde_json::{Value, json};
 
 use crate::frame::{SchemaName, Side};
-use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings, Name};
+use redrive_core::failure::unsettled::Unsettled;
+use redrive_core::worker::data_warning::Name;
+use redrive_topology::model::Assumption;
 
 /// The library's response type has no `ruleSet`, so the rule's name travels as this property.
 const PROPERTY: &str = "encryption-rule";
@@ -37,16 +39,17 @@ pub(super) fn refusal(rule: &str) -> String {
     )
 }
 
-pub(crate) fn warn_of_input(warnings: &DataWarnings, side: Side, schema: SchemaName, rule: &str) {
-    warnings.raise(DataWarningKind::EncryptedInput, (side, rule), || {
-        (
-            format!(
-                "{side}'s schema `{schema}` has the encryption rule `{rule}`, which redrive does \
-                 not apply, so the protected data stays encrypted"
-            ),
-            "decrypt it in the handler, and use no encrypted field in ids, versions, filters or \
-             routes; if the whole payload is encrypted, read it as `\"bytes\"`"
-                .to_owned(),
-        )
-    });
+/// Why a record whose schema has this rule waits.
+pub(crate) fn of_input(side: Side, schema: SchemaName, rule: &str) -> Unsettled {
+    Unsettled::new(
+        &format!(
+            "{side}'s schema `{schema}` has the encryption rule `{rule}`, which redrive does not \
+             apply, so the protected data would stay encrypted"
+        ),
+        &format!(
+            "if the handler decrypts it, and no id, version, filter or route reads an encrypted \
+             field, add {}; if the whole payload is encrypted, read it as `\"bytes\"`",
+            Assumption::HandlerDecrypts.line()
+        ),
+    )
 }

@@ -68,7 +68,20 @@ fn with_the_setting_an_echo_keeps_its_branch() {
 }
 
 #[test]
-fn without_the_setting_a_request_has_no_names() {
+fn with_the_setting_off_a_request_has_no_names() {
     let registry = Stub::start();
-    assert_eq!(body(&mut lab(&registry, ""), &[6, 2]), r#"{"is":{"id":1}}"#);
+    let mut lab = lab(&registry, "avro-union-names = false");
+    assert_eq!(body(&mut lab, &[6, 2]), r#"{"is":{"id":1}}"#);
+}
+
+#[test]
+fn without_the_setting_only_a_record_that_looks_like_another_waits() {
+    let registry = Stub::start();
+    let mut lab = lab(&registry, "");
+    for avro in [[2, 2], [6, 2]] {
+        let why = lab.unsettled(record(framed(1, &avro))).unwrap();
+        assert!(why.contains("`shop.Cancelled` and `shop.Paid`"), "{why}");
+        assert!(why.contains("`avro-union-names = true`"), "{why}");
+    }
+    assert_eq!(body(&mut lab, &[4, 2, 0]), r#"{"is":{"id":1,"by":null}}"#);
 }

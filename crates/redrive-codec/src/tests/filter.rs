@@ -51,16 +51,18 @@ fn a_record_that_its_headers_exclude_is_not_decoded_and_another_invalid_one_is_n
     assert_eq!(lab.codec.take_filtered(), []);
 }
 
-/// The warnings that a record raises, which the filter must exclude.
-fn warnings_of_excluded(keys: &str, registry: &Stub, record: Record) -> String {
-    let mut lab = Lab::of_worker(keys, registry);
-    assert!(is_filtered(&mut lab, record), "{keys}");
-    let warnings = lab.codec.warnings().take().into_iter();
-    warnings.map(|warning| warning.message).collect()
+/// Why a record waits, which the filter must exclude once the topology says so.
+fn doubt_about(keys: &str, registry: &Stub, record: Record) -> String {
+    let assume = "assume = ['missing-field-is-no-match', 'other-notation-is-no-match']";
+    let mut told = Lab::of_worker(&format!("{keys}\n{assume}"), registry);
+    assert!(is_filtered(&mut told, record.clone()), "{keys}");
+    Lab::of_worker(keys, registry)
+        .unsettled(record)
+        .unwrap_or_default()
 }
 
 #[test]
-fn a_filter_on_a_field_that_the_schema_of_a_record_lacks_gives_a_warning() {
+fn a_filter_on_a_field_that_the_schema_of_a_record_lacks_makes_the_record_wait() {
     let registry = Stub::start();
     registry.has(
         7,
@@ -76,52 +78,62 @@ fn a_filter_on_a_field_that_the_schema_of_a_record_lacks_gives_a_warning() {
         ("exact.avro = { region = 'eu', 'buyer.id' = 1 }", None),
     ] {
         let keys = format!("decode = 'avro'\nfilter.{filter}");
-        let found = warnings_of_excluded(&keys, &registry, record(framed(7, &[0, 0])));
+        let found = doubt_about(&keys, &registry, record(framed(7, &[0, 0])));
         match missing {
             Some(name) => assert!(found.contains(&format!("`{name}`")) && found.contains("`7`")),
             None => assert_eq!(found, "", "{filter}"),
         }
     }
     let keys = "decode = 'avro'\nunwrap = 'connect'\nfilter.exact.avro.region = 'eu'";
-    let found = warnings_of_excluded(keys, &registry, record(framed(7, &[0, 0])));
+    let found = doubt_about(keys, &registry, record(framed(7, &[0, 0])));
     assert!(found.contains("`region`") && found.contains("`7`"));
 }
 
 #[test]
-fn a_filter_on_a_field_that_a_protobuf_schema_lacks_gives_a_warning() {
+fn a_filter_on_a_field_that_a_protobuf_schema_lacks_makes_the_record_wait() {
     let registry = Stub::start();
     let schema = r#"syntax = "proto3"; message M { optional string shop = 1; }"#;
     let answer = serde_json::json!({ "schemaType": "PROTOBUF", "schema": schema });
     registry.answers("/schemas/ids/7", answer);
-    for (field, warns) in [("region", true), ("shop", false)] {
+    for (field, waits) in [("region", true), ("shop", false)] {
         let keys = format!("decode = 'protobuf'\nfilter.exact.json.'/{field}' = 'eu'");
-        let found = warnings_of_excluded(&keys, &registry, record(framed(7, &[0])));
-        assert_eq!(found.contains("`7`"), warns, "{field}: {found}");
+        let found = doubt_about(&keys, &registry, record(framed(7, &[0])));
+        assert_eq!(found.contains("`7`"), waits, "{field}: {found}");
     }
 }
 
 #[test]
-fn a_filter_that_drops_a_tombstone_for_its_missing_fields_gives_a_warning() {
+fn a_condition_on_the_value_does_not_exclude_a_tombstone() {
     let registry = Stub::start();
-    for (more, warns) in [
-        ("", true),
-        ("filter.tombstone = false", false),
-        ("filter.prefix.key = 'other'", false),
+    for (filter, is_excluded) in [
+        ("exact.json.'/region' = 'eu'", false),
+        ("not.exact.json.'/region' = 'eu'", false),
+        (
+            "any = [{ prefix.json.'/a' = 'x' }, { prefix.key = 'other' }]",
+            false,
+        ),
+        (
+            "all = [{ prefix.json.'/a' = 'x' }, { tombstone = false }]",
+            true,
+        ),
+        (
+            "all = [{ prefix.json.'/a' = 'x' }, { prefix.key = 'other' }]",
+            true,
+        ),
     ] {
         let tombstone = Record {
             value: None,
             ..record("1".into())
         };
-        let keys = format!("decode = 'json'\nfilter.exact.json.'/region' = 'eu'\n{more}");
-        let found = warnings_of_excluded(&keys, &registry, tombstone);
-        assert_eq!(found.contains("tombstones"), warns, "{more}: {found}");
+        let mut lab = Lab::of_worker(&format!("decode = 'json'\nfilter.{filter}"), &registry);
+        assert_eq!(is_filtered(&mut lab, tombstone), is_excluded, "{filter}");
     }
 }
 
 #[test]
-fn a_filter_that_misses_a_binary_integer_gives_a_warning() {
+fn a_filter_that_misses_a_binary_integer_makes_the_record_wait() {
     let registry = Stub::start();
-    for (bytes, warns) in [
+    for (bytes, waits) in [
         (2_i64.to_be_bytes().to_vec(), true),
         (2_i32.to_be_bytes().to_vec(), true),
         (3_i64.to_be_bytes().to_vec(), false),
@@ -135,7 +147,7 @@ fn a_filter_that_misses_a_binary_integer_gives_a_warning() {
             ..record("1".into())
         };
         let keys = "decode = 'json'\nfilter.exact.header.v = 2";
-        let found = warnings_of_excluded(keys, &registry, record);
-        assert_eq!(found.contains("header `v`"), warns, "{found}");
+        let found = doubt_about(keys, &registry, record);
+        assert_eq!(found.contains("header `v`"), waits, "{found}");
     }
 }

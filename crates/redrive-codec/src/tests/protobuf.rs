@@ -112,28 +112,24 @@ fn a_map_entry_without_a_key_is_refused() {
 }
 
 #[test]
-fn a_repeated_id_of_zero_gives_a_warning() {
+fn a_record_with_the_id_zero_waits_until_the_topology_calls_that_an_id() {
     let registry = Stub::start();
     let schema = r#"syntax = "proto3"; message M { int64 id = 1; }"#;
     let answer = json!({ "schemaType": "PROTOBUF", "schema": schema });
     registry.answers("/schemas/ids/7", answer);
     let keys = "decode = 'protobuf'\nidentity.operation-id.json = '/id'";
-    let mut lab = Lab::of_worker(keys, &registry);
     let unset: &[u8] = &[0];
-    let read_again = (0, unset, false);
-    for (offset, value, warns) in [
-        read_again,
-        (1, &[0, 8, 1], false),
-        read_again,
-        (2, unset, true),
+    for (more, value, waits) in [
+        ("", unset, true),
+        ("", &[0, 8, 1], false),
+        ("assume = 'zero-is-an-id'", unset, false),
     ] {
-        let mut record = record(framed(7, value));
-        record.offset.0 = offset;
-        lab.read(record).unwrap();
-        let warnings = lab.codec.warnings().take();
-        let found = warnings
-            .iter()
-            .any(|warning| warning.message.contains("the id 0"));
-        assert_eq!(found, warns, "{warnings:?}");
+        let mut lab = Lab::of_worker(&format!("{keys}\n{more}"), &registry);
+        let why = lab.unsettled(record(framed(7, value)));
+        assert_eq!(
+            why.is_some_and(|why| why.contains("the id 0")),
+            waits,
+            "{more}"
+        );
     }
 }

@@ -26,9 +26,10 @@ use redrive_registry_testkit::{Stub, counted, framed, long};
 const PLACEHOLDER: &str = "__debezium_unavailable_value";
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 const DEBEZIUM: &str = "decode = 'json'\nunwrap = 'debezium'\n";
+const ANY_ORDER: &str = "assume = 'partial-rows-are-independent'\n";
 
 fn debezium(keys: &str) -> Lab {
-    Lab::new(&format!("{DEBEZIUM}{keys}"), &[], "")
+    Lab::new(&format!("{DEBEZIUM}{ANY_ORDER}{keys}"), &[], "")
 }
 
 fn connect() -> Lab {
@@ -87,7 +88,7 @@ fn with_header(mut record: Record, name: &str, value: &'static str) -> Record {
     record
 }
 
-fn delivery_of(record: Record) -> Delivery {
+pub(super) fn delivery_of(record: Record) -> Delivery {
     let mut delivery = Delivery::builder().build();
     let envelope = std::sync::Arc::make_mut(&mut delivery.envelope);
     envelope.key = record.key;
@@ -379,6 +380,67 @@ fn a_condition_on_an_unavailable_column_does_not_exclude_the_update() {
 }
 
 #[test]
+fn a_condition_on_a_column_does_not_exclude_a_delete() {
+    let mut lab = debezium("filter.exact.json.'/n' = 1");
+    assert!(is_filtered(
+        &mut lab,
+        event("c", Value::Null, json!({"n": 2}))
+    ));
+    for delete in [
+        event("d", json!({"id": 7}), Value::Null),
+        tombstone(json!({"id": 7})),
+    ] {
+        assert!(!is_filtered(&mut lab, delete));
+    }
+}
+
+#[test]
+fn a_partial_row_waits_under_the_default_order() {
+    for (order, bio, waits) in [
+        ("", PLACEHOLDER, true),
+        ("", "text", false),
+        ("order = 'strict'", PLACEHOLDER, false),
+        ("order = 'latest'", PLACEHOLDER, false),
+    ] {
+        let mut lab = Lab::new(&format!("{DEBEZIUM}{order}"), &[], "");
+        let why = lab.unsettled(event("u", Value::Null, json!({"bio": bio})));
+        assert_eq!(
+            why.is_some_and(|why| why.contains("`order = ")),
+            waits,
+            "{order}"
+        );
+    }
+}
+
+/// A change of a row whose column `v` is null, without a schema.
+fn with_null(op: &str) -> Record {
+    let source = json!({"connector": "postgresql", "table": "items"});
+    let event = json!({"op": op, "before": null, "after": {"id": 7, "v": null}, "source": source});
+    record(event.to_string().into())
+}
+
+#[test]
+fn a_row_with_an_ambiguous_null_waits_and_supersedes_no_record() {
+    let mut lab = debezium("");
+    assert!(lab.unsettled(with_null("u")).unwrap().contains("items.v"));
+    assert_eq!(
+        completeness(&mut lab, Lane::Source, with_null("u")),
+        Completeness::Partial
+    );
+    assert_eq!(
+        debezium("null-means-null = '*'").unsettled(with_null("u")),
+        None
+    );
+}
+
+#[test]
+fn a_null_is_ambiguous_in_the_insert_after_a_change_of_the_primary_key() {
+    assert_eq!(debezium("").unsettled(with_null("c")), None);
+    let moved = with_header(with_null("c"), "__debezium.oldkey", "{}");
+    assert!(debezium("").unsettled(moved).is_some());
+}
+
+#[test]
 fn a_delete_has_the_order_key_of_its_primary_key() {
     let mut lab =
         debezium("order = { key.json = '/id', co-partitioned = true, while-retrying = 'park' }");
@@ -405,7 +467,11 @@ fn avro(a: &Value, b: &Value) -> (Stub, Lab) {
     ]});
     registry.has(1, &envelope.to_string());
     registry.has(2, &key.to_string());
-    let lab = Lab::new("decode = 'avro'\nunwrap = 'debezium'", &[&registry.url], "");
+    let lab = Lab::new(
+        &format!("decode = 'avro'\nunwrap = 'debezium'\n{ANY_ORDER}"),
+        &[&registry.url],
+        "",
+    );
     (registry, lab)
 }
 

@@ -3,16 +3,20 @@
 use bytes::Bytes;
 
 use super::mongodb::COLLECTION;
+use super::null_columns::Nulls;
 use super::{Change, Event, NullColumns};
 use crate::connect::{Object, Payload};
 use crate::schema::short;
 use redrive_core::record::cdc;
 use redrive_core::record::{Header, HeaderName};
 
+/// The header of the insert that Debezium makes of an update of the primary key.
+const OLD_KEY: &str = "__debezium.oldkey";
+
 /// The error continues "the value is", and quotes no data.
 pub(super) fn event(
     payload: &Payload,
-    key: Option<&Payload>,
+    (key, own_headers): (Option<&Payload>, &[Header]),
     null_columns: &mut NullColumns,
 ) -> Result<Event, String> {
     let invalid = |why: &str| format!("not a Debezium change event: {why}");
@@ -41,7 +45,16 @@ pub(super) fn event(
     let mut row = || -> Result<Change, String> {
         let after = envelope.get("after").and_then(Object::parse);
         let after = after.ok_or_else(|| invalid("`after` is missing or not an object"))?;
-        let nulls = null_columns.read(payload, &envelope, &after, key);
+        let is_update = code.as_deref() == Some("u")
+            || own_headers
+                .iter()
+                .any(|header| header.name.as_str() == OLD_KEY);
+        let nulls = if is_update {
+            null_columns.read(payload, &envelope, &after, key)
+        } else {
+            null_columns.learn(payload, &envelope, &after);
+            Nulls::default()
+        };
         ambiguous = nulls.ambiguous;
         let (missing, columns): (Vec<_>, Vec<_>) = after.members.into_iter().partition(|column| {
             cdc::is_unavailable(column.json) || nulls.unchanged.contains(&*column.name)

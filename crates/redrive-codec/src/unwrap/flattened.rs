@@ -2,17 +2,20 @@
 
 use super::{Change, Event, Unwrapped};
 use crate::connect::{Object, Payload};
-use crate::document::Document;
+use crate::document::{Document, SchemaResolver};
 use crate::schema::short;
+use redrive_core::failure::unsettled::Unsettled;
 use redrive_core::record::cdc;
 use redrive_core::record::decoded::Undecodable;
 use redrive_core::record::filter::{Filter, RecordPart, parts};
-use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
-use redrive_topology::model::Route;
+use redrive_topology::model::{Assumption, Pipeline};
 
 /// The flag that `ExtractNewRecordState` adds as a string, and `ExtractNewDocumentState` as a
 /// boolean, in their `rewrite` modes.
 const DELETED: &str = "__deleted";
+
+/// The field that those transforms add with `add.fields=op`.
+const OPERATION: &str = "__op";
 
 /// The default of those transforms' `add.fields.prefix`.
 const ADDED_PREFIX: &str = "__";
@@ -21,17 +24,19 @@ const ADDED_PREFIX: &str = "__";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeletedFlag {
     MarksDelete,
-    /// A condition reads the flag, and would stop matching without the row.
+    /// A condition or the handler reads the flag, and needs the row for that.
     IsColumn,
     /// The handler may read the flag, and nothing would send a tombstone as a delete.
     Ambiguous,
 }
 
 impl DeletedFlag {
-    pub(crate) fn of(routes: &[Route], filter: Option<&Filter>) -> Self {
+    pub(crate) fn of(pipeline: &Pipeline) -> Self {
+        let (routes, filter) = (pipeline.handler.routes(), pipeline.filter.as_ref());
+        let assumptions = &pipeline.payload.assumptions;
         let conditions = || routes.iter().filter_map(|route| route.when.as_ref());
         let mut read = conditions().chain(filter).flat_map(parts);
-        if read.any(is_flag) {
+        if read.any(is_flag) || assumptions.contains(&Assumption::HandlerReadsDeletedFlag) {
             Self::IsColumn
         } else if conditions().any(reads_tombstone) {
             Self::MarksDelete
@@ -44,8 +49,9 @@ impl DeletedFlag {
 pub(super) fn event(
     value: &Document,
     payload: &Payload,
-    flag: DeletedFlag,
+    resolver: &SchemaResolver,
 ) -> Result<Event, Undecodable> {
+    let flag = resolver.deleted_flag;
     let columns = Object::parse(payload.text()).unwrap_or_default();
     let deleted = columns.get(DELETED);
     let is_deleted = matches!(deleted, Some("true" | "\"true\""));
@@ -58,6 +64,14 @@ pub(super) fn event(
         }
     }
     let row = value.to_json()?;
+    let may_be_update = !is_deleted && !matches!(columns.get(OPERATION), Some("\"c\"" | "\"r\""));
+    let is_ambiguous = |name: &&String| {
+        may_be_update
+            && columns.get(name) == Some("null")
+            && !resolver.null_columns.means_null("", name)
+    };
+    let without_placeholder = payload.types.without_placeholder.iter();
+    let ambiguous = without_placeholder.filter(is_ambiguous).cloned().collect();
     // If Debezium's placeholder reached the handler, it would replace the column's value.
     let missing = columns
         .members
@@ -66,6 +80,7 @@ pub(super) fn event(
     let unavailable: Vec<_> = missing.map(|column| column.name.into_owned()).collect();
     if unavailable.is_empty() {
         return Ok(Event {
+            ambiguous,
             is_deleted_row: is_deleted && flag == DeletedFlag::Ambiguous,
             ..Change::Row(row).into()
         });
@@ -82,17 +97,18 @@ pub(super) fn event(
 }
 
 impl Unwrapped {
-    /// Call it only for a record that is delivered.
-    pub(crate) fn warn_of_deleted_row(&self, warnings: &DataWarnings) {
-        if self.event.is_deleted_row {
-            warnings.raise(DataWarningKind::DeleteAsRow, (), || {
-                let message = "a row whose `__deleted` is true is delivered as a row, because no \
-                               route takes deletes";
-                let hint = "add a route with `when.tombstone = true`; or, if the handler reads the \
-                            flag, a route with `when.exact.json.\"/__deleted\" = \"true\"`";
-                (message.to_owned(), hint.to_owned())
-            });
-        }
+    /// Why the row waits, if it is a delete that the handler would take for an update.
+    pub(crate) fn delete_as_row(&self) -> Option<Unsettled> {
+        self.event.is_deleted_row.then(|| {
+            Unsettled::new(
+                "a row whose `__deleted` is true would be delivered as a row, because no route \
+                 takes deletes",
+                &format!(
+                    "add a route with `when.tombstone = true`; if the handler reads the flag, add {}",
+                    Assumption::HandlerReadsDeletedFlag.line()
+                ),
+            )
+        })
     }
 }
 

@@ -1,26 +1,40 @@
 //! Nulls in an update that may stand for an unchanged large value.
 //!
-//! A warning depends on the column's type, which has to be guessed without a schema. The row depends
-//! only on the event and the topology, so that every worker and every replay reads it alike.
+//! Whether a row waits depends on the column's type, which without a schema only its values show. The
+//! row itself depends only on the event and the topology, so that every worker and every replay reads
+//! it alike.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Unwrapped;
 use crate::connect::{Member, Object, Payload, is_of_type_without_placeholder};
+use redrive_core::failure::unsettled::Unsettled;
 use redrive_core::record::cdc;
-use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings, Name, of_table};
+use redrive_core::worker::data_warning::{Name, of_table};
+use redrive_topology::model;
 
-/// The limit on remembered column names, on the tables of each, and on the bytes of both names.
-const MAX_LEARNED: usize = 256;
+/// The limit on remembered tables, and on the columns of each.
+const MAX_LEARNED: usize = 512;
+
+/// PostgreSQL's names have up to 63 bytes.
+const MAX_NAME_BYTES: usize = 63;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NullColumns {
     /// `null-means-unchanged`: each entry is `column` or `table.column`.
-    listed: Vec<String>,
-    /// For events without schemas: by column name, the tables in which a value has shown that the
-    /// column has no placeholder.
-    learned: BTreeMap<String, BTreeSet<String>>,
+    unchanged: Vec<String>,
+    /// `null-means-null`, which can also have `*` as the column.
+    null: Vec<String>,
+    /// For events without schemas: what values have shown, by table and column.
+    learned: BTreeMap<String, BTreeMap<String, Placeholder>>,
+}
+
+/// Whether Debezium has a placeholder for the type of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Placeholder {
+    Exists,
+    Missing,
 }
 
 /// The columns of a new row whose null may not be their value.
@@ -28,19 +42,20 @@ pub(crate) struct NullColumns {
 pub(super) struct Nulls {
     /// Unavailable according to the topology.
     pub(super) unchanged: BTreeSet<String>,
-    /// Delivered as null, with a warning.
+    /// The topology does not say, so the row waits.
     pub(super) ambiguous: Vec<String>,
 }
 
 impl NullColumns {
-    pub(crate) const fn new(listed: Vec<String>) -> Self {
+    pub(crate) fn new(settings: &model::Payload) -> Self {
         Self {
-            listed,
+            unchanged: settings.null_means_unchanged.clone(),
+            null: settings.null_means_null.clone(),
             learned: BTreeMap::new(),
         }
     }
 
-    /// Parses the event's `source` and `before` only if a column needs them.
+    /// Reads an update. Parses the event's `source` and `before` only if a column needs them.
     pub(super) fn read(
         &mut self,
         payload: &Payload,
@@ -48,52 +63,36 @@ impl NullColumns {
         after: &Object<'_>,
         key: Option<&Payload>,
     ) -> Nulls {
-        let part = |name| {
-            envelope
-                .get(name)
-                .and_then(Object::parse)
-                .unwrap_or_default()
-        };
-        let source = LazyCell::new(|| part("source"));
-        let before = LazyCell::new(|| part("before"));
-        let table = || source.text("table").unwrap_or_default();
-        let typed = payload
-            .types
-            .has_schema
-            .then_some(&payload.types.without_placeholder);
-        let is_update = envelope.text("op").as_deref() == Some("u");
+        self.learn(payload, envelope, after);
+        let source = LazyCell::new(|| part(envelope, "source"));
+        let before = LazyCell::new(|| part(envelope, "before"));
         let mut nulls = Nulls::default();
-        for Member { name, json, .. } in &after.members {
+        for Member { name, .. } in after.members.iter().filter(|column| column.json == "null") {
             let name: &str = name;
-            if typed.is_none() && is_of_type_without_placeholder(json) {
-                self.learn(&table(), name);
-            }
-            if !is_update || *json != "null" {
-                continue;
-            }
-            let is_listed = self.listed.iter().any(|entry| {
-                let qualifier = entry
-                    .strip_suffix(name)
-                    .and_then(|rest| rest.strip_suffix('.'));
-                entry == name || qualifier.is_some_and(|qualifier| qualifier == table())
-            });
-            let lacks_placeholder = || match typed {
-                Some(columns) => columns.contains(name),
-                None => self
-                    .learned
-                    .get(name)
-                    .is_some_and(|tables| tables.contains(&*table())),
-            };
-            if is_listed {
+            let table = source.text("table").unwrap_or_default();
+            if is_listed(&self.unchanged, &table, name) {
                 let was_set = before.get(name).is_some_and(|old| old != "null");
                 if !was_set && !is_full_row(&before, after, key) {
                     nulls.unchanged.insert(name.to_owned());
                 }
-            } else if lacks_placeholder()
+                continue;
+            }
+            let is_postgresql = source.text("connector").map(|name| name == "postgresql");
+            let may_lack_placeholder = if payload.types.has_schema {
+                payload.types.without_placeholder.contains(name)
+            } else {
+                let learned = self
+                    .learned
+                    .get(&*table)
+                    .and_then(|columns| columns.get(name));
+                learned.map_or(is_postgresql == Some(true), |found| {
+                    *found == Placeholder::Missing
+                })
+            };
+            if may_lack_placeholder
+                && is_postgresql != Some(false)
                 && before.get(name).is_none()
-                && source
-                    .text("connector")
-                    .is_none_or(|connector| connector == "postgresql")
+                && !self.means_null(&table, name)
             {
                 nulls.ambiguous.push(name.to_owned());
             }
@@ -101,15 +100,62 @@ impl NullColumns {
         nulls
     }
 
-    fn learn(&mut self, table: &str, column: &str) {
-        let tables = self.learned.get(column);
-        let has_room = tables.map_or(self.learned.len(), BTreeSet::len) < MAX_LEARNED
-            && table.len() + column.len() <= MAX_LEARNED;
-        if has_room && !tables.is_some_and(|tables| tables.contains(table)) {
-            let tables = self.learned.entry(column.to_owned()).or_default();
-            tables.insert(table.to_owned());
+    /// Whether the topology says that a null in this column is its value.
+    pub(super) fn means_null(&self, table: &str, column: &str) -> bool {
+        is_listed(&self.null, table, column) || is_listed(&self.null, table, "*")
+    }
+
+    /// Remembers the types that the values of a row without a schema show.
+    pub(super) fn learn(&mut self, payload: &Payload, envelope: &Object<'_>, after: &Object<'_>) {
+        if payload.types.has_schema {
+            return;
+        }
+        let source = part(envelope, "source");
+        let table = source.text("table").unwrap_or_default();
+        let has_room = self.learned.len() < MAX_LEARNED && table.len() <= MAX_NAME_BYTES;
+        if has_room && !self.learned.contains_key(&*table) {
+            self.learned.insert(table.to_string(), BTreeMap::new());
+        }
+        let Some(columns) = self.learned.get_mut(&*table) else {
+            return;
+        };
+        for Member { name, json, .. } in &after.members {
+            let name: &str = name;
+            let found = if is_of_type_without_placeholder(json) {
+                Placeholder::Missing
+            } else if json.starts_with(['n', '[', '{']) {
+                continue;
+            } else {
+                Placeholder::Exists
+            };
+            match columns.get_mut(name) {
+                // A table of that name in another schema can have another type.
+                Some(known) if found == Placeholder::Missing => *known = found,
+                Some(_) => {}
+                None => {
+                    if columns.len() < MAX_LEARNED && name.len() <= MAX_NAME_BYTES {
+                        columns.insert(name.to_owned(), found);
+                    }
+                }
+            }
         }
     }
+}
+
+fn part<'a>(envelope: &Object<'a>, name: &str) -> Object<'a> {
+    envelope
+        .get(name)
+        .and_then(Object::parse)
+        .unwrap_or_default()
+}
+
+fn is_listed(entries: &[String], table: &str, column: &str) -> bool {
+    entries.iter().any(|entry| {
+        let qualifier = entry
+            .strip_suffix(column)
+            .and_then(|rest| rest.strip_suffix('.'));
+        entry == column || qualifier == Some(table)
+    })
 }
 
 /// Whether `before` is certainly the whole old row. Without `REPLICA IDENTITY FULL`, an update has
@@ -126,32 +172,31 @@ fn is_full_row(before: &Object<'_>, after: &Object<'_>, key: Option<&Payload>) -
 }
 
 impl Unwrapped {
-    /// Call it only for a record that is delivered, so that an excluded table causes no warning.
-    pub(crate) fn warn_of_nulls(&self, warnings: &DataWarnings) {
-        for column in &self.event.ambiguous {
-            let table = self
-                .event
-                .headers
-                .iter()
-                .find(|header| header.name == cdc::TABLE);
-            let table = table.and_then(|header| str::from_utf8(header.value.as_deref()?).ok());
-            warnings.raise(DataWarningKind::AmbiguousNull, (table, column), || {
-                let message = format!(
-                    "an update has null in column `{}`{}, which Debezium also sends for an \
-                     unchanged large value of this type, so the call may erase that value",
-                    Name(column),
-                    of_table(table)
-                );
-                let qualifier = table.map(|table| format!("{}.", Name(table)));
-                let hint = format!(
-                    "set REPLICA IDENTITY FULL on the table; or, if no update sets the column to \
-                     NULL, add `{}{}` to `null-means-unchanged`",
-                    qualifier.unwrap_or_default(),
-                    Name(column)
-                );
-                (message, hint)
-            });
-        }
+    /// Why the row waits, if it has a null that may stand for an unchanged value.
+    pub(crate) fn ambiguous_null(&self) -> Option<Unsettled> {
+        let column = Name(self.event.ambiguous.first()?);
+        let mut headers = self.event.headers.iter();
+        // A flattened row has no operation, and a header of this name is record data there.
+        let is_flattened = self.event.is_mongodb.is_none();
+        let table = headers.find(|header| header.name == cdc::TABLE && !is_flattened);
+        let table = table.and_then(|header| str::from_utf8(header.value.as_deref()?).ok());
+        let doubt = format!(
+            "a row has null in column `{column}`{}, which Debezium also sends for an unchanged \
+             large vector, geometry or array, so the call could erase that value",
+            of_table(table)
+        );
+        let qualifier = table.map(|table| format!("{}.", Name(table)));
+        let entry = format!("[\"{}{column}\"]", qualifier.unwrap_or_default());
+        let remedy = if is_flattened {
+            format!("set REPLICA IDENTITY FULL on the table, and add `null-means-null = {entry}`")
+        } else {
+            format!(
+                "add `null-means-unchanged = {entry}` to keep the value, or \
+                 `null-means-null = {entry}` to send the null; with REPLICA IDENTITY FULL, later \
+                 updates need neither"
+            )
+        };
+        Some(Unsettled::new(&doubt, &remedy))
     }
 }
 
@@ -161,7 +206,8 @@ mod tests {
 
     /// The unchanged and the ambiguous columns of an update without a schema.
     fn update(columns: &mut NullColumns, table: &str, row: &str) -> [Vec<String>; 2] {
-        let event = format!(r#"{{"op":"u","before":null,"source":{{"table":"{table}"}}}}"#);
+        let source = format!(r#"{{"connector":"postgresql","table":"{table}"}}"#);
+        let event = format!(r#"{{"op":"u","before":null,"source":{source}}}"#);
         let payload = Payload::untyped(event.into());
         let [envelope, after] = [payload.text(), row].map(|json| Object::parse(json).unwrap());
         let nulls = columns.read(&payload, &envelope, &after, None);
@@ -169,21 +215,28 @@ mod tests {
     }
 
     #[test]
-    fn without_schemas_an_earlier_value_shows_the_type_of_a_column() {
+    fn without_schemas_a_null_is_ambiguous_until_a_value_shows_a_type_with_a_placeholder() {
         let columns = &mut NullColumns::default();
-        let nulls = r#"{"v":null,"g":null,"tags":null,"ids":null,"price":null}"#;
-        assert!(update(columns, "a", nulls)[1].is_empty());
-        let values = r#"{"v":[0.5],"g":{"wkb":"AQ=="},"tags":["a.b"],"ids":[1,2],"price":1.5}"#;
-        update(columns, "a", values);
-        assert_eq!(update(columns, "a", nulls)[1], ["v", "g"]);
-        assert!(update(columns, "b", nulls)[1].is_empty());
+        let nulls = r#"{"v":null,"ids":null,"name":null,"price":null}"#;
+        assert_eq!(update(columns, "a", nulls)[1].len(), 4);
+        update(
+            columns,
+            "a",
+            r#"{"v":[0.5],"ids":[1,2],"name":"x","price":1.5}"#,
+        );
+        assert_eq!(update(columns, "a", nulls)[1], ["v", "ids"]);
+        assert_eq!(update(columns, "b", nulls)[1].len(), 4);
     }
 
     #[test]
     fn a_listed_column_needs_no_schema() {
-        let columns = &mut NullColumns::new(vec!["v".to_owned(), "a.g".to_owned()]);
-        let row = r#"{"v":null,"g":null,"name":null}"#;
-        assert_eq!(update(columns, "a", row)[0], ["g", "v"]);
-        assert_eq!(update(columns, "b", row)[0], ["v"]);
+        let columns = &mut NullColumns::new(&model::Payload {
+            null_means_unchanged: vec!["v".to_owned(), "a.g".to_owned()],
+            null_means_null: vec!["a.*".to_owned(), "name".to_owned()],
+            ..model::Payload::default()
+        });
+        let row = r#"{"v":null,"g":null,"name":null,"x":null}"#;
+        assert_eq!(update(columns, "a", row), [vec!["g", "v"], vec![]]);
+        assert_eq!(update(columns, "b", row), [vec!["v"], vec!["g", "x"]]);
     }
 }

@@ -104,9 +104,18 @@ impl<'a> TopicRecord<'a> {
         self.matches_known(filter, &|_| true)
     }
 
-    /// Like [`Self::matches`], but also returns `None` if the result depends on a field of the key.
-    pub fn matches_undecoded_key(&self, filter: &Filter) -> Option<bool> {
-        self.matches_known(filter, &|part| !matches!(part, RecordPart::KeyField(_)))
+    /// Whether a pipeline's filter keeps the record. It is [`Self::matches_known`], except that the
+    /// fields of a tombstone are unknown: the value that it deletes may have matched.
+    pub fn passes(&self, filter: &Filter, is_known: &impl Fn(&RecordPart) -> bool) -> Option<bool> {
+        let is_tombstone = matches!(self.view.value, ValueView::Tombstone);
+        self.matches_known(filter, &|part| {
+            is_known(part) && !(is_tombstone && matches!(part, RecordPart::Field(_)))
+        })
+    }
+
+    /// Like [`Self::passes`], but also returns `None` if the result depends on a field of the key.
+    pub fn passes_undecoded_key(&self, filter: &Filter) -> Option<bool> {
+        self.passes(filter, &|part| !matches!(part, RecordPart::KeyField(_)))
     }
 
     /// Like [`Self::matches`], but also returns `None` if the result depends on a part that is not

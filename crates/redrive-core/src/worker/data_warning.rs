@@ -20,19 +20,8 @@ const MAX_NAME_CHARS: usize = 64;
 /// What a warning is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DataWarningKind {
-    KeyFieldIgnored,
-    AmbiguousNull,
-    DeleteAsRow,
-    EncryptedInput,
     MaskedTenant,
     EqualIds,
-    SmallDueTime,
-    FilterFieldMissing,
-    FilterNotation,
-    /// The filter excludes a tombstone because it has no fields.
-    FilterTombstone,
-    /// Several records have the id 0, which an unset number has too.
-    ZeroId,
     JobState,
     JobLocation,
 }
@@ -40,17 +29,8 @@ pub enum DataWarningKind {
 impl DataWarningKind {
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::KeyFieldIgnored => "key-field-ignored",
-            Self::AmbiguousNull => "ambiguous-null",
-            Self::DeleteAsRow => "delete-as-row",
-            Self::EncryptedInput => "encrypted-input",
             Self::MaskedTenant => "masked-tenant",
             Self::EqualIds => "equal-ids",
-            Self::SmallDueTime => "small-due-time",
-            Self::FilterFieldMissing => "filter-field-missing",
-            Self::FilterNotation => "filter-notation",
-            Self::FilterTombstone => "filter-tombstone",
-            Self::ZeroId => "zero-id",
             Self::JobState => "job-state",
             Self::JobLocation => "job-location",
         }
@@ -172,16 +152,16 @@ mod tests {
     #[test]
     fn a_subject_is_reported_once_for_all_clones() {
         let warnings = DataWarnings::default();
-        raise(&warnings.clone(), DataWarningKind::AmbiguousNull, 1);
+        raise(&warnings.clone(), DataWarningKind::EqualIds, 1);
         assert_eq!(warnings.take().len(), 1);
-        raise(&warnings, DataWarningKind::AmbiguousNull, 1);
+        raise(&warnings, DataWarningKind::EqualIds, 1);
         assert_eq!(warnings.take(), []);
     }
 
     #[test]
     fn too_many_warnings_of_one_kind_are_announced_and_hide_no_other_kind() {
         let warnings = DataWarnings::default();
-        (0..1_000).for_each(|subject| raise(&warnings, DataWarningKind::AmbiguousNull, subject));
+        (0..1_000).for_each(|subject| raise(&warnings, DataWarningKind::EqualIds, subject));
         raise(&warnings, DataWarningKind::MaskedTenant, 0);
         let taken = warnings.take();
         let [more, other] = &taken[MAX_SUBJECTS_PER_KIND..] else {

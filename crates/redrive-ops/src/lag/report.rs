@@ -474,6 +474,6 @@ pub struct Paused {
 pub struct Blocked {
     pub tasks: Vec<i32>,
     /// As in `redrive_blocked_seconds_total`, or `no-worker`.
-    pub(crate) by: String,
+    pub by: String,
     pub why: String,
 }

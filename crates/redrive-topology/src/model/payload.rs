@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ClientLogin, Text, Token};
+use super::{Assumption, ClientLogin, Text, Token};
 
 /// The format of source keys or values. It only affects decoding: the original bytes are always
 /// preserved.
@@ -101,12 +101,17 @@ pub struct Payload {
     pub skips_schema_validation: bool,
     /// Applies to keys, values and outputs.
     pub avro_root_bytes: RootBytes,
-    /// Whether the JSON of a value names the record in an Avro union of several records.
-    pub avro_union_names: bool,
+    /// Whether the JSON of a value names the record in an Avro union of several records. `None`
+    /// if the topology does not say.
+    pub avro_union_names: Option<bool>,
     /// The envelope that is removed from keys and values.
     pub unwrap: Option<Unwrap>,
     /// The columns in which the null of an update stands for an unchanged value.
     pub null_means_unchanged: Vec<String>,
+    /// The columns in which it is the new value.
+    pub null_means_null: Vec<String>,
+    /// What the topology states about ambiguous records.
+    pub assumptions: Vec<Assumption>,
     /// The topology's registry, if it has one and the pipeline [uses schemas](Self::uses_schemas).
     pub registry: Option<Arc<SchemaRegistry>>,
 }

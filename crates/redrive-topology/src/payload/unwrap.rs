@@ -73,6 +73,16 @@ pub(crate) fn null_means_unchanged(pipeline: &Section<'_>, unwrap: Option<Unwrap
     NULL_MEANS_UNCHANGED.read(pipeline)
 }
 
+/// Parses `null-means-null`.
+pub(crate) fn null_means_null(pipeline: &Section<'_>, unwrap: Option<Unwrap>) -> Vec<String> {
+    if unwrap.is_none() {
+        let field = NULL_MEANS_NULL.field(pipeline);
+        let listed = field.filter(|field| !field.one_or_more().is_empty());
+        without_effect(listed, "`unwrap`");
+    }
+    NULL_MEANS_NULL.read(pipeline)
+}
+
 fn column(item: &Field<'_>) -> ParseResult<String> {
     let name = item.string()?;
     if name.is_empty() || name.starts_with('/') || name.ends_with('.') {
@@ -164,5 +174,12 @@ pub(crate) const NULL_MEANS_UNCHANGED: Setting<Vec<String>> = key(
     "null-means-unchanged",
     &OneOrMore(Parsed(Shape::Text, column)),
     "Columns, as `column` or `table.column`, in which the null of a Debezium update [stands for an unchanged value](unwrap.md#columns-without-a-placeholder). Default: {default}.",
+)
+.with_default("[]");
+
+pub(crate) const NULL_MEANS_NULL: Setting<Vec<String>> = key(
+    "null-means-null",
+    &OneOrMore(Parsed(Shape::Text, column)),
+    "Columns, as `column`, `table.column` or `*` for all others, in which that null [is the new value](unwrap.md#columns-without-a-placeholder). Default: {default}.",
 )
 .with_default("[]");

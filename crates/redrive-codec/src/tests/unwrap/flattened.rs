@@ -121,18 +121,35 @@ fn a_rewritten_update_with_an_unavailable_column_is_a_dead_letter() {
 }
 
 #[test]
-fn without_a_route_for_tombstones_the_handler_gets_the_deleted_flag() {
+fn without_a_route_for_tombstones_a_delete_waits_unless_the_handler_reads_its_flag() {
     for keys in [
         "",
         "filter.tombstone = false",
         "handler.http.routes = [{ method = 'PUT', url = '/{json:/id}' }]",
         "handler.http.routes = [{ when.exact.json.'/__op' = 'd', method = 'DELETE', url = '/rows' }]",
     ] {
-        let lab = || Lab::new(&format!("decode = 'json'\n{HTTP}{keys}"), &[], "");
-        assert!(!is_filtered(&mut lab(), delete()), "{keys}");
-        assert!(
-            seen(&mut lab(), delete())[1].contains("__deleted"),
-            "{keys}"
+        let lab = |more| Lab::new(&format!("decode = 'json'\n{HTTP}{keys}\n{more}"), &[], "");
+        let why = lab("").unsettled(delete()).unwrap();
+        assert!(why.contains("`when.tombstone = true`"), "{why}");
+        let mut told = lab("assume = 'handler-reads-deleted-flag'");
+        assert!(seen(&mut told, delete())[1].contains("__deleted"), "{keys}");
+    }
+}
+
+#[test]
+fn a_null_vector_in_a_flattened_row_waits_unless_the_row_is_new() {
+    let vector = json!({"field": "v", "type": "array", "items": {"type": "float"}});
+    let schema = json!({"type": "struct", "name": "db.public.items.Value", "fields": [vector]});
+    for (keys, op, waits) in [
+        ("", "u", true),
+        ("", "c", false),
+        ("null-means-null = 'v'", "u", false),
+    ] {
+        let value = json!({"schema": schema, "payload": {"v": null, "__op": op}});
+        assert_eq!(
+            connect_with(keys).unsettled(row(value)).is_some(),
+            waits,
+            "{keys} {op}"
         );
     }
 }

@@ -110,7 +110,10 @@ fn why_late(lag: &PipelineLag) -> String {
             "records are deferred behind an earlier one of their key, such as a retry",
         ),
         (WaitReason::JobSlot, "records wait for a job slot"),
-        (WaitReason::Schema, "records wait for the schema registry"),
+        (
+            WaitReason::Schema,
+            "records wait for the schema registry, or for a change of the topology",
+        ),
         (
             WaitReason::Outage,
             "the handler has failed or asked for a delay",

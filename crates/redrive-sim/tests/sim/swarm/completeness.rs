@@ -131,7 +131,7 @@ const NOT_GENERATED: &[(&str, &str)] = &[
     (
         "the codec applies it, and the simulated records need no decoding",
         "decode decode-key decode-schemas schema-validation unwrap encode encode-schema subject \
-         subject-strategy null-means-unchanged avro-root-bytes avro-union-names order.version-precision",
+         subject-strategy null-means-unchanged null-means-null assume avro-root-bytes avro-union-names order.version-precision",
     ),
     (
         "it shapes a request or its response, and the simulated handler returns outcomes",

@@ -10,9 +10,9 @@ const IGNORED_KEY_FIELD: &str = "ignores the key field";
 const AMBIGUOUS_NULL: &str = "REPLICA IDENTITY FULL";
 
 #[test]
-fn a_partitioned_table_with_only_the_id_in_the_url_causes_a_warning() {
+fn a_partitioned_table_with_only_the_id_in_the_url_waits() {
     let database = Database::start("postgres", "partitioned.sql", ROWS);
-    assert_warns(&database, IGNORED_KEY_FIELD);
+    assert_waits(&database, IGNORED_KEY_FIELD);
 }
 
 #[test]
@@ -23,9 +23,9 @@ fn a_partitioned_table_with_the_whole_key_in_the_url_ends_equal() {
 }
 
 #[test]
-fn a_large_array_with_the_default_replica_identity_causes_a_warning() {
+fn a_large_array_with_the_default_replica_identity_waits() {
     let database = Database::start("postgres", "arrays.sql", ROWS);
-    assert_warns(&database, AMBIGUOUS_NULL);
+    assert_waits(&database, AMBIGUOUS_NULL);
 }
 
 #[test]
@@ -108,14 +108,13 @@ fn assert_ends_equal(database: &Database, pipelines: &str, settings: &str) {
     replica.finish(&database.rows());
 }
 
-/// The first recipe loses data of this database, so redrive must name the cause.
-fn assert_warns(database: &Database, warning: &str) {
+/// The first recipe would lose data of this database, so redrive must name the cause.
+fn assert_waits(database: &Database, cause: &str) {
     let replica = Replica::with_pipelines(&orders_pipeline());
     let _connector = connect(database, &replica, "table.include.list=public.orders");
-    eventually("the snapshot has arrived", || replica.rows().len() == ROWS);
-    database.change();
-    eventually("the changes arrive", || {
-        replica.rows().contains_key("/orders/1003")
+    eventually("the snapshot has arrived, or waits", || {
+        replica.rows().len() == ROWS || replica.has_logged(cause)
     });
-    replica.await_warning(warning);
+    database.change();
+    replica.await_warning(cause);
 }

@@ -1,24 +1,25 @@
-//! Warns if the URL of a route that deletes has only some fields of the record key.
+//! Finds the records whose routes could erase data: a PUT of a partial row, and a delete whose URL has
+//! only some fields of the record key.
 //!
 //! Records are ordered per key. If two keys share a URL, the delete of one can follow the write of
-//! the other. Every record is checked, so that the warning precedes the first delete.
+//! the other. Every record of such a key waits, because their writes can replace each other too.
 
 use std::collections::BTreeSet;
 
 use crate::http::outputs::Members;
 use crate::http::routes::takes;
+use redrive_core::failure::unsettled::Unsettled;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView, parts};
 use redrive_core::record::{Header, cdc};
-use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings, Name, of_table};
-use redrive_topology::model::{Pipeline, Placeholder, Route, Unwrap};
+use redrive_core::worker::data_warning::{Name, of_table};
+use redrive_topology::model::{Assumption, Pipeline, Placeholder, Route, Unwrap};
 
 #[derive(Debug)]
-pub(super) struct DeleteCheck {
+pub(super) struct RouteCheck {
     routes: Vec<Route>,
     /// The routes that may delete, and whose URLs have fields.
     candidates: Vec<Candidate>,
     unwrap: Option<Unwrap>,
-    warnings: DataWarnings,
 }
 
 #[derive(Debug)]
@@ -31,8 +32,8 @@ struct Candidate {
     in_conditions: BTreeSet<String>,
 }
 
-impl DeleteCheck {
-    pub(super) fn new(pipeline: &Pipeline, warnings: &DataWarnings) -> Self {
+impl RouteCheck {
+    pub(super) fn new(pipeline: &Pipeline) -> Self {
         let routes = pipeline.handler.routes();
         let mut candidates = Vec::new();
         let mut in_conditions = BTreeSet::new();
@@ -65,24 +66,65 @@ impl DeleteCheck {
         // Without a condition, no route can be for deletes alone.
         let has_conditions = routes.iter().any(|route| route.when.is_some());
         candidates.retain(|candidate| candidate.is_delete_method || has_conditions);
+        if pipeline
+            .payload
+            .assumptions
+            .contains(&Assumption::UrlsIdentifyRows)
+        {
+            candidates.clear();
+        }
         Self {
             routes: routes.to_vec(),
             candidates,
             unwrap: pipeline.payload.unwrap,
-            warnings: warnings.clone(),
         }
     }
 
-    /// `taken` is the index of the route that the record takes.
-    pub(super) fn inspect(&self, record: &TopicRecord<'_>, taken: Option<usize>) {
+    /// Why a record must wait. `taken` is the index of the route that it takes.
+    pub(super) fn doubt(
+        &self,
+        record: &TopicRecord<'_>,
+        taken: Option<usize>,
+    ) -> Option<Unsettled> {
+        self.partial_put(record, taken)
+            .or_else(|| self.ignored_key_field(record, taken))
+    }
+
+    /// A route with a condition on the partial row is meant for it, whatever its method.
+    fn partial_put(&self, record: &TopicRecord<'_>, taken: Option<usize>) -> Option<Unsettled> {
+        let index = taken.filter(|_| self.unwrap == Some(Unwrap::Debezium))?;
+        let route = self
+            .routes
+            .get(index)
+            .filter(|route| route.method == "PUT")?;
+        RecordPart::Header(cdc::PARTIAL).read(&record.view)?;
+        let names = [cdc::PARTIAL, cdc::UNAVAILABLE];
+        let mut read = route.when.iter().flat_map(parts);
+        let is_meant =
+            read.any(|part| matches!(part, RecordPart::Header(name) if names.contains(name)));
+        (!is_meant).then(|| {
+            Unsettled::new(
+                &format!(
+                    "an update lacks its unchanged large columns, which route {} (PUT) would erase",
+                    index + 1
+                ),
+                "before it, add a route with `when.exact.header.cdc-partial = \"true\"` and a method \
+                 that keeps them, such as PATCH",
+            )
+        })
+    }
+
+    fn ignored_key_field(
+        &self,
+        record: &TopicRecord<'_>,
+        taken: Option<usize>,
+    ) -> Option<Unsettled> {
         if self.candidates.is_empty() {
-            return;
+            return None;
         }
         // A key with one field has no comma, and needs no parsing.
         let composite = record.view.key.filter(|key| key.contains(&b','));
-        let Some(mut key) = composite.and_then(key_fields) else {
-            return;
-        };
+        let mut key = composite.and_then(key_fields)?;
         // MongoDB's key has the one field `id`, which can be a document.
         let in_id = key
             .get("id")
@@ -99,22 +141,28 @@ impl DeleteCheck {
             let is_used = |field: &&String| {
                 candidate.in_url.contains(*field) || candidate.in_conditions.contains(*field)
             };
-            let mut ignored = key.keys().filter(|field| !is_used(field)).peekable();
+            let Some(field) = key.keys().find(|field| !is_used(field)) else {
+                continue;
+            };
             // A URL without any field of the key identifies its row in another way.
             let is_by_key =
                 |field: &String| field != cdc::ORIGINAL_TOPIC && candidate.in_url.contains(field);
-            if ignored.peek().is_none() || !key.keys().any(is_by_key) {
+            if !key.keys().any(is_by_key) {
                 continue;
             }
             let index = Some(candidate.index);
             if candidate.is_delete_method && taken == index
                 || *for_deletes.get_or_insert_with(|| self.route_for_deletes(record)) == index
             {
-                for field in ignored {
-                    self.warn(candidate.index, field, in_id.contains_key(field), record);
-                }
+                return Some(self.describe(
+                    candidate.index,
+                    field,
+                    in_id.contains_key(field),
+                    record,
+                ));
             }
         }
+        None
     }
 
     /// The route that a tombstone with this key would take, unless it treats that like a row.
@@ -145,7 +193,13 @@ impl DeleteCheck {
         deletes.then_some(index)
     }
 
-    fn warn(&self, index: usize, field: &str, is_in_id: bool, record: &TopicRecord<'_>) {
+    fn describe(
+        &self,
+        index: usize,
+        field: &str,
+        is_in_id: bool,
+        record: &TopicRecord<'_>,
+    ) -> Unsettled {
         // Without Debezium's envelope, a header of this name is record data.
         let is_debezium = self.unwrap == Some(Unwrap::Debezium);
         let table = RecordPart::Header(cdc::TABLE).read(&record.view);
@@ -153,33 +207,28 @@ impl DeleteCheck {
             Some(name) if is_debezium => str::from_utf8(name).ok(),
             Some(_) | None => None,
         };
-        let describe = || {
-            let method = self.routes.get(index).map_or("", |route| route.method);
-            let message = format!(
-                "route {} ({method}) ignores the key field `{}`{}, so the delete of one key can \
+        let method = self.routes.get(index).map_or("", |route| route.method);
+        let message = format!(
+            "route {} ({method}) ignores the key field `{}`{}, so the delete of one key can \
                  remove the row of another",
-                index + 1,
-                Name(field),
-                of_table(table)
-            );
-            let is_table = field == cdc::ORIGINAL_TOPIC;
-            let placeholder = if is_table && is_debezium {
-                "header:cdc-table".to_owned()
-            } else {
-                let step = field.replace('~', "~0").replace('/', "~1");
-                let parent = if is_in_id { "/id" } else { "" };
-                format!("key:{parent}/{}", Name(&step))
-            };
-            let alternative = if is_table || is_in_id || self.unwrap.is_none() {
-                ""
-            } else {
-                ", or leave the field out of the key, as with Debezium's `message.key.columns`"
-            };
-            let hint = format!("add `{{{placeholder}}}` to the URL of each route{alternative}");
-            (message, hint)
+            index + 1,
+            Name(field),
+            of_table(table)
+        );
+        let is_table = field == cdc::ORIGINAL_TOPIC;
+        let placeholder = if is_table && is_debezium {
+            "header:cdc-table".to_owned()
+        } else {
+            let step = field.replace('~', "~0").replace('/', "~1");
+            let parent = if is_in_id { "/id" } else { "" };
+            format!("key:{parent}/{}", Name(&step))
         };
-        let kind = DataWarningKind::KeyFieldIgnored;
-        self.warnings.raise(kind, (index, table, field), describe);
+        let remedy = format!(
+            "add `{{{placeholder}}}` to the URL of each route; if no two live rows can share the URL, \
+             and no row changes that field, add {}",
+            Assumption::UrlsIdentifyRows.line()
+        );
+        Unsettled::new(&message, &remedy)
     }
 }
 
