@@ -40,6 +40,7 @@ use redrive_kafka::task_reader::case_loader::{CaseLoader, LoadRequest};
 use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
+use redrive_kafka::upkeep::Upkeep;
 use redrive_ops::lag::warning::hung_calls;
 use redrive_telemetry::blocked::unread;
 use redrive_telemetry::event;
@@ -61,6 +62,7 @@ pub(crate) mod reporter;
 mod start;
 mod suspension;
 mod transactions;
+mod upkeep;
 
 use growth::GrowthLeader;
 use letter_check::LetterCheck;
@@ -68,6 +70,7 @@ use membership::Membership;
 pub(super) use start::WorkerSetup;
 use suspension::BrokerReachability;
 use transactions::Transactions;
+use upkeep::UpkeepSchedule;
 
 /// An active worker polls the consumers at least this often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -113,6 +116,8 @@ pub(crate) struct WorkerLoop {
     growth: GrowthLeader,
     case_loader: CaseLoader,
     letter_check: LetterCheck,
+    upkeep: Upkeep,
+    upkeep_schedule: UpkeepSchedule,
     held_reader: HeldReader,
     /// Present if the pipeline expires keys.
     expiry_scanner: Option<ExpiryScanner>,
@@ -242,6 +247,10 @@ impl WorkerLoop {
             let _ = self
                 .case_loader
                 .read(LoadRequest::FirstLetters { tasks, now });
+        }
+        if let Some(tasks) = self.upkeep_schedule.due(&stats, now.mono) {
+            // If the thread cannot start, the next pass tries again.
+            let _ = self.upkeep.start(tasks, now.wall);
         }
         self.heartbeat_publisher
             .publish(stats, &self.reporter, hung, now);
@@ -457,6 +466,11 @@ impl WorkerLoop {
             }
             BackgroundResult::Cases(cases) => self.inputs.push_back(Input::CasesLoaded(cases)),
             BackgroundResult::FirstLetters(times) => self.engine.set_first_letters(&times),
+            BackgroundResult::Upkeep { tasks, hindrances } => {
+                upkeep::report(self.reporter.telemetry(), &hindrances);
+                let now = self.clock.mono();
+                self.upkeep_schedule.on_ended(&tasks, &hindrances, now);
+            }
             BackgroundResult::Record(record) => self.inputs.push_back(Input::RecordRead(record)),
             BackgroundResult::SourceScan(scan) => self.inputs.push_back(Input::SourceScanned(scan)),
             BackgroundResult::Expiry(keys) => self.inputs.push_back(Input::ExpiryScanned(keys)),

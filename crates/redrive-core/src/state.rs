@@ -45,6 +45,7 @@ pub mod returns;
 pub mod source_scan;
 pub mod tail;
 pub mod tier_counts;
+pub mod trim;
 pub mod write_log;
 
 mod applied;

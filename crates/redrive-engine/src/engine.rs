@@ -352,8 +352,10 @@ fn handle_timer(assignment: &mut Assignment, timer: Timer, cx: &mut Context<'_>)
         Timer::Revoke(_) => assignment.wind_down(partition, cx),
         Timer::Recommit(_) => {
             task.control.expire_cases(cx.policy, cx.now.wall);
+            let open_since = task.control.replayable_since(cx.policy);
             if let Some(tails) = task.order.tails_mut() {
-                tails.expire(cx.policy.dead_letters.cases_retention(), cx.now.wall);
+                let age = cx.policy.dead_letters.cases_retention();
+                tails.expire(age, open_since, cx.now.wall);
             }
             commit::on_recommit_timer(task.id(), cx);
         }

@@ -1,8 +1,7 @@
 //! Inspects, verifies and creates the topics of a topology.
 //!
 //! `topic_spec` defines the required topics, and [`mod@plan`] compares them with the cluster. This module
-//! never deletes or shrinks a topic. The only setting that it changes is `max.message.bytes` of
-//! redrive's own topics.
+//! never deletes or shrinks a topic. It only raises settings, and only those of redrive's own topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -29,11 +28,12 @@ pub mod probe;
 pub mod repartition;
 pub mod return_topic;
 mod topic_spec;
+pub mod trimming;
 mod validation;
 
 use brokers::Brokers;
 use fallback::{Fallback, Leeway};
-use plan::{MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan};
+use plan::{PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan};
 use redrive_telemetry::event::acl_hint;
 use validation::validate_changes;
 
@@ -222,7 +222,10 @@ fn await_changes(
         }
         let is_pending = |raise: &&Raise| {
             let mut planned = plan.raises().iter();
-            planned.any(|planned| planned.topic == raise.topic && raise.from < planned.to)
+            planned.any(|planned| {
+                (&planned.topic, planned.setting, planned.from)
+                    == (&raise.topic, raise.setting, raise.from)
+            })
         };
         let raises = now.raises().iter().filter(is_pending);
         let open: Vec<_> = now
@@ -426,10 +429,14 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
 }
 
 fn startup_warnings(plan: &TopicPlan, found: &TopicDescriptions) -> Vec<SettingWarning> {
-    let too_low = plan.raises().iter().map(|Raise { topic, from, to }| SettingWarning {
-        topic: topic.clone(),
+    // Workers raise the retention themselves.
+    let raises = plan.raises().iter();
+    let raises = raises.filter(|raise| raise.setting != own_topic::RETENTION_MS);
+    let too_low = raises.map(|raise| SettingWarning {
+        topic: raise.topic.clone(),
         text: format!(
-            "`{MAX_MESSAGE_BYTES}` is {from}, so the largest records do not fit; `redrive topics apply` raises it to {to} if the brokers allow that"
+            "{}; `redrive topics apply` raises it if the brokers allow that",
+            raise.shortfall()
         ),
     });
     let unknown = found.iter().filter_map(|(topic, found)| {
@@ -513,6 +520,8 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
         }
     }
     let mut plan = TopicPlan::of(topology, &drained, &found);
+    let broker = brokers.settings(any_source(topology))?;
+    plan::safety::follow_sources(&mut plan, topology, &drained, &found, broker);
     for (pipeline, sources) in all_sources() {
         for topic in &listed {
             if let Some(text) = near_match::warning(&pipeline.name, sources, topic) {

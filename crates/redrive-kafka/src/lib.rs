@@ -16,5 +16,6 @@ pub mod reader;
 pub mod restore;
 pub mod task_reader;
 pub mod transaction;
+pub mod upkeep;
 
 pub use client::context::GroupChange;

@@ -296,8 +296,8 @@ fn check_topics(topics: &TopicPlan, report: &mut FailoverReport) {
     let raises = topics.raises().iter();
     report.topic_changes.extend(raises.map(|raise| {
         format!(
-            "raise `max.message.bytes` of `{}` to {}",
-            raise.topic, raise.to
+            "raise `{}` of `{}` to {}",
+            raise.setting, raise.topic, raise.to
         )
     }));
     let mut warnings = ByText::default();

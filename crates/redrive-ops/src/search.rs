@@ -286,12 +286,21 @@ impl Search<'_> {
         progress: Option<&Progress>,
     ) -> Result<(), DlqError> {
         let client = self.client;
+        let mut letters = BTreeSet::new();
         each_record(client, topic, self.since, |partition, record| {
             let is_wanted = self.is_wanted(&record);
             if !is_wanted && self.mirrored.is_none() {
                 return;
             }
             let letter = DeadLetter::new(topic, partition, record);
+            if is_wanted && place == Place::DeadLetter {
+                let written = letter.record.timestamp;
+                let is_new = letters.insert((partition, letter.id.clone(), written));
+                let is_renewed = letter.stored_at != written;
+                if is_renewed && !is_new {
+                    return;
+                }
+            }
             if is_wanted && self.has_tenant(&letter) {
                 let is_finished =
                     progress.is_none_or(|progress| progress.is_committed(&letter.place));

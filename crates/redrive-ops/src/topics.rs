@@ -6,8 +6,7 @@ use redrive_core::text::count::counted;
 use redrive_kafka::admin::footprint::Footprint;
 use redrive_kafka::admin::offline::SourceSize;
 use redrive_kafka::admin::plan::{
-    MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan,
-    format_drained, format_held,
+    PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan, format_drained, format_held,
 };
 use redrive_kafka::admin::{self, VerifyError};
 use redrive_kafka::client::error::AdminError;
@@ -42,7 +41,7 @@ pub struct Step<'a> {
     pub hint: Option<&'a str>,
 }
 
-/// The number of topics by action. A topic may both grow and have its size limit raised.
+/// The number of topics by action. A topic may both grow and have settings raised.
 #[derive(Debug, Default)]
 pub struct Totals {
     pub create: usize,
@@ -130,24 +129,24 @@ impl<'a> Plan<'a> {
         let topics = self.changes.steps().iter().map(|planned| PlannedTopic {
             pipeline: &planned.pipeline,
             name: &planned.topic,
-            steps: steps(planned, self.raise_of(planned)),
+            steps: steps(planned, &self.raises_of(planned)),
         });
         topics.collect()
     }
 
     pub fn totals(&self) -> Totals {
         let mut totals = Totals {
-            raise: self.changes.raises().len(),
             refused: self.refused_changes().count(),
             ..Totals::default()
         };
         for planned in self.changes.steps() {
+            totals.raise += usize::from(!self.raises_of(planned).is_empty());
             match planned.change {
                 TopicAction::Create(_) => totals.create += 1,
                 TopicAction::Grow { .. } => totals.grow += 1,
                 TopicAction::Refuse(_) | TopicAction::Hold { .. } => totals.refused += 1,
                 TopicAction::Keep { .. } | TopicAction::Drain { .. } => {
-                    totals.unchanged += usize::from(self.raise_of(planned).is_none());
+                    totals.unchanged += usize::from(self.raises_of(planned).is_empty());
                 }
             }
         }
@@ -172,11 +171,11 @@ impl<'a> Plan<'a> {
             .any(|change| change.pipeline == pipeline)
     }
 
-    fn raise_of(&self, planned: &PlannedChange) -> Option<&Raise> {
-        self.changes
-            .raises()
-            .iter()
-            .find(|raise| raise.topic == planned.topic)
+    fn raises_of(&self, planned: &PlannedChange) -> Vec<&Raise> {
+        let raises = self.changes.raises().iter();
+        raises
+            .filter(|raise| raise.topic == planned.topic)
+            .collect()
     }
 }
 
@@ -208,7 +207,7 @@ impl Serialize for Plan<'_> {
     }
 }
 
-fn steps<'a>(planned: &'a PlannedChange, raise: Option<&Raise>) -> Vec<Step<'a>> {
+fn steps<'a>(planned: &'a PlannedChange, raises: &[&Raise]) -> Vec<Step<'a>> {
     let mut steps = Vec::new();
     let mut add = |action, detail, hint| {
         steps.push(Step {
@@ -217,11 +216,14 @@ fn steps<'a>(planned: &'a PlannedChange, raise: Option<&Raise>) -> Vec<Step<'a>>
             hint,
         })
     };
-    if let Some(Raise { from, to, .. }) = raise {
-        add("raise", format!("{MAX_MESSAGE_BYTES} {from} -> {to}"), None);
+    for Raise {
+        setting, from, to, ..
+    } in raises
+    {
+        add("raise", format!("{setting} {from} -> {to}"), None);
     }
     match &planned.change {
-        TopicAction::Keep { .. } if raise.is_some() => {}
+        TopicAction::Keep { .. } if !raises.is_empty() => {}
         TopicAction::Keep { partitions } => add("keep", counted(partitions, "partition"), None),
         TopicAction::Drain {
             partitions,

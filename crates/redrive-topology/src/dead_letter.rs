@@ -16,8 +16,10 @@ use redrive_core::record::mask::Mask;
 
 pub(crate) fn read(pipeline: &Section<'_>) -> DeadLetterPolicy {
     let section = DEAD_LETTER.section(pipeline);
+    let retention = RETENTION.read(&section);
     DeadLetterPolicy {
-        retention: RETENTION.read(&section),
+        retention: retention.unwrap_or(DeadLetterPolicy::default().retention),
+        open_cases_expire: retention.is_some(),
         owner: OWNER.read(&section),
         runbook: RUNBOOK.read(&section),
         mask: MASK.read(&section),
@@ -129,12 +131,11 @@ pub(crate) const DEAD_LETTER: Key = key(
 table!(
     const DEAD_LETTER_TABLE: TableKeys = TableKeys::new("dead-letter");
 
-    pub(crate) const RETENTION: Setting<Duration> = key(
+    const RETENTION: Key<Duration> = key(
         "retention",
         &Durations(Duration::from_mins(1)..=CENTURY),
-        "The retention of the DLQ: at least {min}. Default: {default}.",
-    )
-    .with_default("14d");
+        "Deletes every dead letter at this age, even if its case is open: at least {min}. Default: [open cases never expire](../operations/platform.md#retention), and other dead letters are kept for 14 days.",
+    );
 
     const OWNER: Key<String> = key(
         "owner",

@@ -295,10 +295,20 @@ pub struct TopicSettings {
     pub replication: Option<u16>,
     /// `min.insync.replicas`, or `None` for the broker's default.
     pub min_isr: Option<u16>,
+    pub inherited: Inherited,
     /// The overrides of `topics.config`.
     pub config: TopicConfig,
     /// The topics that the pipeline may stop using, whatever they still hold.
     pub abandoned: Vec<TopicName>,
+}
+
+/// The settings that the topology leaves out. Internal topics get at least what their source has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Inherited {
+    pub replication: bool,
+    pub min_isr: bool,
+    /// The retention of waiting records.
+    pub retention: bool,
 }
 
 /// The start position of a pipeline whose group has no committed offsets.

@@ -7,7 +7,7 @@ use crate::code::Code;
 use crate::duration;
 use crate::key::{Key, Kind, Setting, key, table};
 use crate::kind::{CENTURY, Durations, Numbers, Parsed, TEXT, days};
-use crate::model::{Cleanup, OwnTopic, Pipeline, Tier, TopicConfig, TopicSettings};
+use crate::model::{Cleanup, Inherited, OwnTopic, Pipeline, Tier, TopicConfig, TopicSettings};
 use crate::name::{TOPIC, TopicRef, check_topic};
 use crate::parser::{ByteRange, ParseResult, Parser, collect_all};
 use crate::section::{Field, Section};
@@ -23,6 +23,8 @@ use redrive_core::time::format_duration;
 const CONTROL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// Kafka's default retention, which a source probably has. Short tiers do not lower it.
 const LEAST_INPUT_RETENTION: Duration = days(7);
+/// How long a tier keeps finished records after its delay.
+const DEFAULT_TIER_RETENTION: Duration = days(7);
 const AUDIT: (&str, Cleanup) = ("audit", Cleanup::Delete(Duration::from_secs(90 * 86_400)));
 /// Heartbeats are only useful while they are fresh.
 const BULLETINS: (&str, Cleanup) = ("bulletins", Cleanup::Delete(Duration::from_secs(3_600)));
@@ -57,7 +59,7 @@ pub(crate) fn read(
     let section = TOPICS.section(pipeline);
     let settings = settings(&section);
     let config = ConfigDraft::read(&CONFIG.section(&section));
-    let tier_retention = TIER_RETENTION.read(&section);
+    let tier_retention = TIER_RETENTION.read_or(&section, DEFAULT_TIER_RETENTION);
     let partitions = PARTITIONS.read(&section);
     let has_input = source.list().is_some();
     if !has_input {
@@ -292,8 +294,13 @@ fn unknown_name(field: &Field<'_>, pipeline: &str, known: &[&str]) {
 
 fn settings(section: &Section<'_>) -> TopicSettings {
     let settings = TopicSettings {
-        replication: REPLICATION.read(section),
-        min_isr: MIN_ISR.read(section),
+        replication: REPLICATION.read(section).flatten(),
+        min_isr: MIN_ISR.read(section).flatten(),
+        inherited: Inherited {
+            replication: REPLICATION.field(section).is_none(),
+            min_isr: MIN_ISR.field(section).is_none(),
+            retention: TIER_RETENTION.field(section).is_none(),
+        },
         config: TopicConfig::default(),
         abandoned: ABANDONED.read(section),
     };
@@ -337,19 +344,17 @@ pub(crate) const TOPICS: Key = key(
 table!(
     const TOPICS_TABLE: TableKeys = TableKeys::new("topics");
 
-    const REPLICATION: Setting<Option<u16>> = key(
+    const REPLICATION: Key<Option<u16>> = key(
         "replication",
         &REPLICAS,
-        r#"The replication factor of redrive's topics. `"broker"` uses the broker's default. Default: {default}."#,
-    )
-    .with_default("broker");
+        r#"The replication factor of redrive's topics. `"broker"` uses the broker's default. Default: [that of the source](../operations/platform.md#replicas), or the broker's if it is higher."#,
+    );
 
-    const MIN_ISR: Setting<Option<u16>> = key(
+    const MIN_ISR: Key<Option<u16>> = key(
         "min-isr",
         &REPLICAS,
-        "The `min.insync.replicas` of redrive's topics: at most `replication`. Default: {default}.",
-    )
-    .with_default("broker");
+        r#"The `min.insync.replicas` of redrive's topics: at most `replication`, or `"broker"`. Default: that of the source, or the broker's if it is higher."#,
+    );
 
     /// The default divides evenly among 1, 2, 3, 4, 6 or 12 workers.
     const PARTITIONS: Setting<u32> = key(
@@ -359,12 +364,11 @@ table!(
     )
     .with_default("12");
 
-    const TIER_RETENTION: Setting<Duration> = key(
+    const TIER_RETENTION: Key<Duration> = key(
         "tier-retention",
         &Durations(Duration::from_mins(1)..=CENTURY),
-        "A tier's retention in addition to its delay: at least {min}. A deployment that is down for longer loses its waiting records. Default: {default}.",
-    )
-    .with_default("7d");
+        "Deletes a tier's records this long after its delay, even if they still wait: at least {min}. Default: waiting records are [kept as long as in the source](../operations/platform.md#retention), and finished ones for 7 days.",
+    );
 
     const PREFIX: Setting<String> = key(
         "prefix",

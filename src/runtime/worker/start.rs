@@ -93,6 +93,7 @@ impl WorkerLoop {
         let result_sink = || forward(&messages, WorkerMessage::Background);
         let order = &pipeline.policy.order;
         let case_loader = CaseLoader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
+        let upkeep = super::Upkeep::new(&setup.topology, pipeline, result_sink());
         let held_reader = HeldReader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let expiry_scanner =
             |_| ExpiryScanner::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
@@ -151,6 +152,8 @@ impl WorkerLoop {
             growth,
             case_loader,
             letter_check: super::LetterCheck::default(),
+            upkeep,
+            upkeep_schedule: super::UpkeepSchedule::default(),
             held_reader,
             expiry_scanner,
             copier,

@@ -153,6 +153,7 @@ pub(crate) fn grant(kafka: &Kafka, user: &str, acl: &Value) {
         "read" => Operation::RD_KAFKA_ACL_OPERATION_READ,
         "write" => Operation::RD_KAFKA_ACL_OPERATION_WRITE,
         "create" => Operation::RD_KAFKA_ACL_OPERATION_CREATE,
+        "delete" => Operation::RD_KAFKA_ACL_OPERATION_DELETE,
         "alter" => Operation::RD_KAFKA_ACL_OPERATION_ALTER,
         "describe" => Operation::RD_KAFKA_ACL_OPERATION_DESCRIBE,
         "describe-configs" => Operation::RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS,

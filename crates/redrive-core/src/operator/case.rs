@@ -18,12 +18,14 @@ mod entry;
 mod index;
 mod moves;
 mod placement;
+mod renewal;
 
 pub use change::Change;
 pub use entry::{CaseChangeInfo, EDIT_NOTE, Receipt, Step};
 pub use index::{CaseIndex, Count, Tally};
 pub use moves::{CaseBatch, CaseMove, CaseMoves, case_of, placing_key};
 pub use placement::{CasePlacement, CasePlacements, MOVED_NOTE};
+pub use renewal::{EntryRenewal, LetterRenewal, OpenKeys};
 
 pub use crate::record::case_id::CaseId;
 pub use crate::state::case_floor::CaseFloor;

@@ -16,6 +16,7 @@ pub mod job;
 mod packed;
 pub mod place;
 pub(crate) mod read;
+pub mod renewed;
 pub mod report;
 mod write;
 pub(crate) use copy::replay;

@@ -3,7 +3,7 @@
 //! Memory holds neither the keys nor their ages, so both come from the log. A scan reads to the end
 //! and keeps as many expired keys as fit. The next scan starts at the first one that did not fit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,6 +51,7 @@ pub struct ExpiryScanResult {
 pub struct ExpiryFilter {
     at: Timestamp,
     age: Duration,
+    kept: BTreeSet<Bytes>,
     room: usize,
     used: usize,
     found: ExpiryScanResult,
@@ -68,6 +69,7 @@ impl ExpiryScan {
         ExpiryFilter {
             at,
             age: self.age,
+            kept: BTreeSet::new(),
             room,
             used: 0,
             found: ExpiryScanResult::default(),
@@ -91,6 +93,12 @@ pub fn counts_uncopied(policy: &Policy) -> bool {
 }
 
 impl ExpiryFilter {
+    /// Exempts these order keys.
+    #[must_use]
+    pub fn keeping(self, kept: BTreeSet<Bytes>) -> Self {
+        Self { kept, ..self }
+    }
+
     /// Processes the next committed record of the partition.
     pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
         let entry = StateEntry::read(key, value);
@@ -116,7 +124,8 @@ impl ExpiryFilter {
         if self.found.old.remove(key).is_some() {
             self.used = self.used.saturating_sub(weight);
         }
-        let Some((version, _)) = written.filter(|(_, at)| self.at.since(*at) >= self.age) else {
+        let has_expired = |at: Timestamp| self.at.since(at) >= self.age && !self.kept.contains(key);
+        let Some((version, _)) = written.filter(|(_, at)| has_expired(*at)) else {
             return;
         };
         if self.used < self.room {

@@ -192,6 +192,13 @@ impl CommitHistory {
     }
 }
 
+/// The offset from which a lane would be read again if the task's last commit turned out to be torn.
+/// `None` if that commit, which `source_metadata` describes, has not moved the lane.
+pub fn repeats_from(source_metadata: &str, lane_metadata: &str) -> Option<Offset> {
+    let scope = CommitScope::parse(field(source_metadata, TOOK)?)?;
+    before(lane_metadata, &scope).map(|(offset, _)| offset)
+}
+
 /// The offset and metadata that a lane had before the commit of `scope`. Returns `None` if that commit
 /// did not write `metadata`.
 fn before(metadata: &str, scope: &CommitScope) -> Option<(Offset, String)> {

@@ -244,7 +244,7 @@ impl Engine {
 fn task_status(task: &Task, policy: &Policy, now: Now) -> TaskStatus {
     let topics = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
     let heads = topics.filter_map(|(lane, state)| Some((lane, head(lane, state, policy, now)?)));
-    let retained_since = now.wall.minus(policy.dead_letters.retention);
+    let retained_since = policy.dead_letters.open_since(now.wall);
     TaskStatus {
         restoring: matches!(task.phase, TaskPhase::Restoring | TaskPhase::Starting),
         pause: task.control.pause().cloned(),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Pipeline, Protocol, Topology};
 
-use Operation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs, Read, Write};
+use Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
 use ResourceType::{Group, Topic, TransactionalId};
 
 /// A set of commands that one principal runs.
@@ -60,6 +60,7 @@ pub enum Operation {
     Read,
     Write,
     Create,
+    Delete,
     Alter,
     Describe,
     DescribeConfigs,
@@ -90,6 +91,7 @@ impl Operation {
             Read => "Read",
             Write => "Write",
             Create => "Create",
+            Delete => "Delete",
             Alter => "Alter",
             Describe => "Describe",
             DescribeConfigs => "DescribeConfigs",
@@ -110,7 +112,7 @@ impl Acl {
         let has_operation = self.operation == other.operation
             || matches!(
                 (self.operation, other.operation),
-                (Read | Write | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+                (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
             );
         own.resource_type == wanted.resource_type && has_name && has_operation
     }
@@ -131,9 +133,11 @@ impl AclList<'_> {
         let own = [
             (Read, "retries, state and requests"),
             (Write, "retries, dead letters and state"),
-            (DescribeConfigs, "the startup check"),
+            (Delete, "trimming finished records"),
+            (AlterConfigs, "the startup check, and raising the retention"),
         ];
-        let [read, _, describe] = own;
+        let [read, _, trim, _] = own;
+        let describe = (DescribeConfigs, "the startup check");
         let grow = (Alter, "following a source that grows");
         let limit = (DescribeConfigs, "checking size limits");
         self.prefixed(Topic, "", &own);
@@ -153,7 +157,7 @@ impl AclList<'_> {
             );
             self.consumer_group(pipeline);
             self.topics(created(pipeline), &own);
-            self.topics(retired(pipeline), &[read, describe]);
+            self.topics(retired(pipeline), &[read, trim, describe]);
             if pipeline.policy.sources.is_none() {
                 self.prefixed(Topic, "", &[grow]);
                 self.topics(created(pipeline).chain(retired(pipeline)), &[grow]);
@@ -195,7 +199,7 @@ impl AclList<'_> {
         let own = [
             (Create, "creating topics"),
             grow,
-            (AlterConfigs, "checking settings and raising size limits"),
+            (AlterConfigs, "checking and raising settings"),
         ];
         let limit = (DescribeConfigs, "checking size limits");
         self.prefixed(Topic, "", &own);

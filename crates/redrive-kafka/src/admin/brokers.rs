@@ -1,16 +1,21 @@
 //! Sequential, blocking admin requests about topics.
 
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
-use rdkafka::admin::AdminClient;
+use rdkafka::TopicPartitionList;
+use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::{Metadata, MetadataTopic};
 
 use crate::admin::TopicDescriptions;
-use crate::admin::plan::{MAX_MESSAGE_BYTES, NewTopicSpec, Raise, TopicDescription};
+use crate::admin::plan::safety::BrokerSettings;
+use crate::admin::plan::{NewTopicSpec, Raise, TopicDescription};
 use crate::client::config;
 use crate::client::connection::{self, ErrorContext, RequestClient, unreachable};
 use crate::client::error::AdminError;
@@ -20,7 +25,7 @@ pub(super) use crate::client::raw::create::ValidateOnly;
 use crate::client::raw::create::{self, CreateRequest, Refusal};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::record::position::TopicName;
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
@@ -74,6 +79,7 @@ pub(super) struct Brokers {
     /// Sends the first request and receives connection errors. An admin client's error queue is
     /// never polled.
     listener: RequestClient,
+    settings: OnceCell<BrokerSettings>,
 }
 
 impl Brokers {
@@ -83,6 +89,7 @@ impl Brokers {
         Ok(Self {
             client,
             listener: connection::open(&config, &topology.kafka)?,
+            settings: OnceCell::new(),
         })
     }
 
@@ -257,40 +264,91 @@ impl Brokers {
         )
     }
 
-    /// Raises `max.message.bytes` of a topic, and leaves its other settings unchanged.
+    /// Raises one setting of a topic, and leaves the others unchanged.
     pub(super) fn raise(
         &self,
-        Raise { topic, to, .. }: &Raise,
+        Raise {
+            topic, setting, to, ..
+        }: &Raise,
         trial: ValidateOnly,
     ) -> ChangeResponse {
         let value = to.to_string();
         let validate_only = trial == ValidateOnly::Yes;
         let request = ConfigRequest::Set {
-            name: MAX_MESSAGE_BYTES,
+            name: setting,
             value: &value,
             validate_only,
         };
         Ok(self.configs(Resource::Topic(topic), request)?.map(drop))
     }
 
-    /// Returns a broker's `offsets.retention.minutes`, or `None` if it is unavailable or denied.
+    /// Returns the settings of one broker. They are empty if they are unavailable or denied.
     ///
     /// `topic` only keeps the metadata response small. Any response lists the brokers.
+    pub(super) fn settings(
+        &self,
+        topic: Option<&TopicName>,
+    ) -> Result<&BrokerSettings, AdminError> {
+        if let Some(settings) = self.settings.get() {
+            return Ok(settings);
+        }
+        let metadata = self.metadata(topic, REQUEST_TIMEOUT)?;
+        // The broker that has responded is up.
+        let ids = || metadata.brokers().iter().map(|broker| broker.id());
+        let id = ids()
+            .find(|id| *id == metadata.orig_broker_id())
+            .or_else(|| ids().next());
+        let settings = match id {
+            Some(id) => self.describe(Resource::Broker(id))?.unwrap_or_default(),
+            None => BrokerSettings::new(),
+        };
+        Ok(self.settings.get_or_init(|| settings))
+    }
+
+    /// Returns a broker's `offsets.retention.minutes`, or `None` if it is unavailable or denied.
     pub(super) fn offsets_retention(
         &self,
         topic: Option<&TopicName>,
     ) -> Result<Option<Duration>, AdminError> {
-        let metadata = self.metadata(topic, REQUEST_TIMEOUT)?;
-        let Some(broker) = metadata.brokers().first() else {
-            return Ok(None);
-        };
-        let Ok(config) = self.describe(Resource::Broker(broker.id()))? else {
-            return Ok(None);
-        };
-        let minutes = config
+        let minutes = self
+            .settings(topic)?
             .get("offsets.retention.minutes")
             .and_then(|value| value.parse::<u64>().ok());
         Ok(minutes.map(|minutes| Duration::from_secs(minutes.saturating_mul(60))))
+    }
+
+    /// Deletes the records before these offsets. librdkafka does not retry, and reports errors by partition.
+    pub(super) fn delete_before(
+        &self,
+        topic: &TopicName,
+        offsets: &BTreeMap<Partition, Offset>,
+    ) -> KafkaResult<()> {
+        let mut list = TopicPartitionList::new();
+        for (partition, offset) in offsets {
+            // A negative offset would stand for the end of the partition.
+            let offset = rdkafka::Offset::Offset(offset.0.max(0));
+            list.add_partition_offset(topic.as_str(), partition.0, offset)?;
+        }
+        let options = AdminOptions::new()
+            .request_timeout(Some(REQUEST_TIMEOUT))
+            .operation_timeout(Some(REQUEST_TIMEOUT / 2));
+        let mut response = pin!(self.client.delete_records(&list, &options));
+        // The client's own thread completes the future, at the latest after the request timeout.
+        loop {
+            match response
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+            {
+                Poll::Ready(list) => {
+                    let list = list?;
+                    let partitions = list.elements();
+                    return partitions
+                        .iter()
+                        .try_for_each(|partition| partition.error());
+                }
+                Poll::Pending => thread::sleep(PAUSE / 10),
+            }
+        }
     }
 
     /// Returns the session timeout of a KIP-848 group, or `None` if it is unavailable or denied.

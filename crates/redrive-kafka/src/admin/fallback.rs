@@ -29,6 +29,8 @@ pub(super) struct Leeway {
     pub(super) fixed: BTreeSet<String>,
     /// The lowest acceptable `max.message.bytes`, if it may be lowered.
     pub(super) least_bytes: Option<usize>,
+    /// The values of `retention.ms` for brokers that limit it, the longest first.
+    pub(super) shorter_retentions: Vec<u64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -94,8 +96,14 @@ fn alternatives(wanted: &NewTopicSpec, leeway: &Leeway) -> Vec<NewTopicSpec> {
     let is_tuning = |name: &str| TUNING.contains(&name) && is_free(name);
     plain.config.retain(|name, _| !is_tuning(name));
     let mut all = vec![plain.clone()];
+    let shorter = leeway.shorter_retentions.iter();
+    all.extend(shorter.map(|millis| with(&plain, RETENTION_MS, *millis)));
+    let shortest = leeway.shorter_retentions.last().copied();
+    let shortest = shortest
+        .filter(|_| is_free(RETENTION_MS))
+        .or(free_number(RETENTION_MS));
     for longer in LONGER_RETENTIONS_MS {
-        if free_number(RETENTION_MS).is_some_and(|millis| millis < longer) {
+        if shortest.is_some_and(|millis| millis < longer) {
             all.push(with(&plain, RETENTION_MS, longer));
         }
     }
@@ -132,7 +140,11 @@ fn restore<E>(
 
 /// Describes a setting that is `used` instead of `wanted`. `None` is the broker's default.
 pub(super) fn warning(name: &str, wanted: &str, used: Option<&str>, refusal: &Refusal) -> String {
+    let millis = |text: &str| text.parse().unwrap_or(u64::MAX);
     let effect = match name {
+        RETENTION_MS if used.is_some_and(|used| millis(used) < millis(wanted)) => {
+            "waiting records and open cases expire if the workers are stopped for that long"
+        }
         MAX_MESSAGE_BYTES => "the largest records may not fit with redrive's headers",
         RETENTION_MS => "records are kept longer",
         _ => "old records may be cleaned up later",
@@ -165,6 +177,7 @@ mod tests {
             config: BTreeMap::from(WANTED.map(|(name, value)| (name.into(), value.into()))),
         };
         let leeway = Leeway {
+            shorter_retentions: Vec::new(),
             fixed: fixed.iter().map(|name| (*name).to_owned()).collect(),
             least_bytes: Some(1000),
         };

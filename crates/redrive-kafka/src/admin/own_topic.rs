@@ -8,6 +8,7 @@ use redrive_topology::model::{Cleanup, Override, OwnTopic, TopicOverrides, Topic
 
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
 /// A segment of the state topic is closed, and so can be compacted, at this size or after an hour.
@@ -73,7 +74,7 @@ impl OwnSpec {
             config.insert("delete.retention.ms", TOMBSTONE_RETENTION_MS.to_string());
         }
         if let Some(min_isr) = self.min_isr {
-            config.insert("min.insync.replicas", min_isr.to_string());
+            config.insert(MIN_ISR, min_isr.to_string());
         }
         for (name, value) in &self.overrides {
             match value {

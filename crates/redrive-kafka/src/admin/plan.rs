@@ -19,7 +19,8 @@ pub use input::MatchedSource;
 
 mod existing;
 mod input;
-mod input_retention;
+pub(crate) mod retention;
+pub(super) mod safety;
 
 /// With fewer replicas, losing one broker stops a pipeline or loses records.
 const SAFE_REPLICATION: usize = 3;
@@ -84,7 +85,7 @@ pub struct TopicPlan {
     warnings: Vec<SettingWarning>,
     footprint: Option<Footprint>,
     sources: Vec<MatchedSource>,
-    /// The warnings about unsafe overrides, which workers also log.
+    /// The warnings about unsafe overrides and missing replicas, which workers also log.
     #[serde(skip)]
     risks: Vec<SettingWarning>,
     /// By topic name.
@@ -92,12 +93,29 @@ pub struct TopicPlan {
     leeway: BTreeMap<String, Leeway>,
 }
 
-/// One of redrive's own topics whose `max.message.bytes` is too low. The pipeline runs meanwhile.
+/// A setting of one of redrive's own topics that is too low. The pipeline runs meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Raise {
     pub topic: String,
-    pub from: usize,
-    pub to: usize,
+    pub setting: &'static str,
+    pub from: i64,
+    /// -1 is an unlimited retention.
+    pub to: i64,
+}
+
+impl Raise {
+    /// What is wrong until the setting is raised.
+    pub fn shortfall(&self) -> String {
+        let Self {
+            setting, from, to, ..
+        } = self;
+        let need = match *setting {
+            MAX_MESSAGE_BYTES => "the largest records need",
+            RETENTION_MS => "to outlast a long stop, waiting records and open cases need",
+            _ => "to be as durable as in the source, records need",
+        };
+        format!("`{setting}` is {from}, but {need} {to}")
+    }
 }
 
 /// The planned change for one topic.
@@ -260,20 +278,13 @@ impl TopicPlan {
                 .find(|pipeline| pipeline.name == wanted.pipeline);
             // A running copier keeps its partition count, so its successor would reorder keys.
             let has_sources = pipeline.is_some_and(|pipeline| pipeline.policy.sources.is_some());
-            let mut change = if let TopicAction::Grow { from, to } = change
+            let change = if let TopicAction::Grow { from, to } = change
                 && has_sources
             {
                 TopicAction::Hold { from, to }
             } else {
                 change
             };
-            if let (Some(pipeline), TopicKind::Own(spec)) = (pipeline, &wanted.kind)
-                && wanted.topic == pipeline.source
-            {
-                for text in input_retention::follow_sources(pipeline, spec, found, &mut change) {
-                    plan.add_warning(wanted.topic.as_str(), text);
-                }
-            }
             plan.warn(&wanted, here, &change);
             plan.steps.push(PlannedChange {
                 pipeline: wanted.pipeline,
@@ -342,7 +353,7 @@ impl TopicPlan {
         &self.sources
     }
 
-    /// The limits that are to be raised.
+    /// The settings that are to be raised.
     pub fn raises(&self) -> &[Raise] {
         &self.raises
     }
@@ -612,7 +623,11 @@ fn leeway(wanted: &TopicSpec, spec: &OwnSpec, source_limit: Option<usize>) -> Le
         // The operator tools write batches of this size.
         source_limit.map(|limit| limit.max(ROOM_FOR_HEADERS))
     };
-    Leeway { least_bytes, fixed }
+    Leeway {
+        least_bytes,
+        fixed,
+        ..Leeway::default()
+    }
 }
 
 fn drain(here: &TopicDescription, source: &TopicDescription) -> TopicAction {

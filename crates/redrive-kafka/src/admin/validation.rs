@@ -69,8 +69,23 @@ fn validate_raise(brokers: &Brokers, plan: &mut TopicPlan, raise: Raise) -> Resu
         plan.add_raise(raise);
         return Ok(());
     };
-    let Raise { topic, from, to } = &raise;
-    let least = plan.leeway(topic).least_bytes.unwrap_or(*to).min(*to);
+    let Raise {
+        topic,
+        setting,
+        from,
+        to,
+    } = &raise;
+    if *setting != MAX_MESSAGE_BYTES {
+        let text = format!(
+            "{}; the topic's owner can change that: {refusal}",
+            raise.shortfall()
+        );
+        plan.add_warning(topic, text);
+        return Ok(());
+    }
+    let least = plan.leeway(topic).least_bytes;
+    let least = least.and_then(|bytes| i64::try_from(bytes).ok());
+    let least = least.unwrap_or(*to).min(*to);
     let smaller = Raise {
         to: least,
         ..raise.clone()

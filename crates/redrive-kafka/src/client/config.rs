@@ -478,6 +478,24 @@ pub(crate) fn request_producer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConf
         .done(kafka)
 }
 
+/// A producer for copies of stored records, which can be as large as their topics allow.
+pub(crate) fn renewal_producer(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    batch_bytes: usize,
+) -> ClientConfig {
+    Layers::of(kafka, &pipeline.group, "renewal-producer")
+        .compressed(kafka)
+        .user(kafka)
+        .enforce("enable.idempotence", "true")
+        .enforce("acks", "all")
+        .enforce("linger.ms", &millis(LINGER))
+        .enforce("message.timeout.ms", &millis(DELIVERY_TIMEOUT))
+        .enforce("message.max.bytes", "100000000")
+        .enforce("batch.size", &batch_bytes.to_string())
+        .done(kafka)
+}
+
 /// An admin client without a group.
 pub(crate) fn admin(kafka: &Kafka, name: &str) -> ClientConfig {
     let config = Layers::of(kafka, name, "admin")

@@ -13,7 +13,7 @@ use crate::client::error::{AdminError, OpsError};
 use crate::fail_point;
 use crate::operator::control_client::REPORT;
 use crate::operator::group_info::{PAUSE, WITHIN};
-use crate::operator::transactional::CommandProducer;
+use crate::operator::transactional::{BATCH_BYTES, CommandProducer};
 use crate::transaction::producer::{
     Producer, RecordContent, SendError, TransactionCallError, record_defect,
 };
@@ -77,6 +77,16 @@ impl OpsProducer {
     pub fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, OpsError> {
         let producer = Producer::make(&config::request_producer(kafka, pipeline), kafka)?;
         Ok(Self(Kind::Plain(producer)))
+    }
+
+    /// Creates a non-transactional producer for copies of records that a worker has written.
+    pub(crate) fn for_renewal(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, OpsError> {
+        let config = config::renewal_producer(kafka, pipeline, BATCH_BYTES);
+        let producer = Producer::make(&config, kafka)?;
+        let compression = config::internal_compression(kafka, pipeline);
+        Ok(Self(Kind::Plain(
+            producer.with_topic_properties(compression),
+        )))
     }
 
     /// Creates a transactional producer. Fences other producers with this id and ends their open

@@ -11,7 +11,7 @@ use crate::transaction::producer::{EPOCH_LOG, InitError, Producer};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Every replay and state topic accepts batches of this size, which is its allowance for headers.
-const BATCH_BYTES: usize = 64 * 1024;
+pub(super) const BATCH_BYTES: usize = 64 * 1024;
 
 /// Holds a transactional id for one run of a command.
 pub(crate) struct CommandProducer {

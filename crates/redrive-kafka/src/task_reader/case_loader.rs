@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
@@ -23,7 +23,8 @@ use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use redrive_core::operator::case::CaseIndex;
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::record::headers::renewed;
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TopicName};
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::read::{CaseLoad, FoundRecord, LoadedCases, RetryScan};
@@ -75,7 +76,12 @@ struct CaseLoaderLoop {
     scans: VecDeque<SourceScan>,
     retry_scans: Vec<RetryScan>,
     letters: Option<(Vec<Partition>, Timestamp)>,
+    oldest_letters: Arc<Mutex<OldestLetters>>,
 }
+
+/// By task: the offset and timestamp of the first dead letter, and when the oldest one was first written.
+/// That changes only with the first one, and finding it takes a scan.
+type OldestLetters = BTreeMap<Partition, ((Offset, Timestamp), Timestamp)>;
 
 impl CaseLoader {
     /// `answer` is called from the loader thread.
@@ -88,6 +94,7 @@ impl CaseLoader {
         let kafka = kafka.clone();
         let pipeline = Arc::clone(pipeline);
         let name = format!("{}-cases", pipeline.name);
+        let oldest_letters = Arc::new(Mutex::new(OldestLetters::new()));
         Self(OnDemandThread::new(name, move |inbox, ending| {
             let work = CaseLoaderLoop {
                 kafka: kafka.clone(),
@@ -100,6 +107,7 @@ impl CaseLoader {
                 scans: VecDeque::new(),
                 retry_scans: Vec::new(),
                 letters: None,
+                oldest_letters: Arc::clone(&oldest_letters),
             };
             work.run(inbox, &answer);
         }))
@@ -218,10 +226,32 @@ impl CaseLoaderLoop {
             let ranges = logs.committed_ranges(topic, &tasks)?;
             // An open transaction may hide the first dead letter.
             times.retain(|task, _| !logs.is_hidden(topic, *task));
+            let mut firsts = BTreeMap::new();
             logs.read_until(&ranges, |task, letter| {
-                times.insert(task, letter.timestamp);
+                firsts.insert(task, (letter.offset, letter.timestamp));
                 ControlFlow::Break(Stop::Partition)
             })?;
+            let mut known = self
+                .oldest_letters
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            for range in &ranges {
+                let task = range.partition;
+                let Some(&first) = firsts.get(&task) else {
+                    continue;
+                };
+                let (_, mut oldest) = first;
+                if let Some((_, time)) = known.get(&task).filter(|(then, _)| *then == first) {
+                    oldest = *time;
+                } else if range.from > Offset(0) {
+                    // A renewed dead letter can be anywhere.
+                    logs.read_all(std::slice::from_ref(range), |_, letter| {
+                        oldest = oldest.min(renewed::written_at(&letter));
+                    })?;
+                    known.insert(task, (first, oldest));
+                }
+                times.insert(task, oldest);
+            }
         }
         answer(BackgroundResult::FirstLetters(Vec::from_iter(times)));
         Ok(())
@@ -257,22 +287,11 @@ impl CaseLoaderLoop {
             self.records
                 .retain(|at| lookups.get(&at.partition) != Some(at));
         }
-        let topic = &self.pipeline.cases.name;
-        let mut indexes: BTreeMap<Partition, Box<CaseIndex>> = BTreeMap::new();
-        // A deleted topic has no cases once it is recreated.
-        if !self.cases.is_empty() && logs.partitions(topic)?.is_some() {
-            // Stable group offsets were fetched earlier, so all commits of previous owners are
-            // below these end offsets.
-            let ranges = logs.settled(topic, &self.cases.keys().copied().collect::<Vec<_>>())?;
-            logs.read(&ranges, |partition, record| {
-                let key = record.key.as_deref().unwrap_or_default();
-                let index = indexes.entry(partition).or_default();
-                index.take_entry(partition, key, record.value.as_ref());
-                ControlFlow::Continue(())
-            })?;
-        }
+        // Stable group offsets were fetched earlier, so all commits of previous owners are read.
+        let tasks = Vec::from_iter(self.cases.keys().copied());
+        let mut indexes = read_cases(logs, &self.pipeline.cases.name, &tasks)?;
         for (partition, epoch) in std::mem::take(&mut self.cases) {
-            let cases = indexes.remove(&partition).unwrap_or_default();
+            let cases = Box::new(indexes.remove(&partition).unwrap_or_default());
             answer(BackgroundResult::Cases(LoadedCases {
                 partition,
                 epoch,
@@ -293,6 +312,24 @@ impl CaseLoaderLoop {
         }
         scanned
     }
+}
+
+/// Reads the cases of these tasks, once the transactions that are open now have ended.
+pub(crate) fn read_cases(
+    logs: &RangeReader,
+    topic: &TopicName,
+    tasks: &[Partition],
+) -> Result<BTreeMap<Partition, CaseIndex>, OpsError> {
+    let mut indexes = BTreeMap::<_, CaseIndex>::new();
+    // A deleted topic has no cases once it is recreated.
+    if !tasks.is_empty() && logs.partitions(topic)?.is_some() {
+        logs.read_all(&logs.settled(topic, tasks)?, |partition, record| {
+            let key = record.key.as_deref().unwrap_or_default();
+            let index = indexes.entry(partition).or_default();
+            index.take_entry(partition, key, record.value.as_ref());
+        })?;
+    }
+    Ok(indexes)
 }
 
 /// Answers and removes the scans of one lane. One that reaches behind an open transaction stays, and is

@@ -14,7 +14,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 
 use crate::admin::offsets::SourcesSnapshot;
 use crate::client::background::BackgroundThread;
-use crate::client::config;
+use crate::client::config::{self, Isolation};
 use crate::client::convert::Converter;
 use crate::client::error::ClientError;
 use crate::client::lookup::LookupConsumer;
@@ -23,7 +23,10 @@ use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::reader::cursor::{Cursor, Span};
+use crate::reader::range_reader::RangeReader;
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
+use crate::task_reader::case_loader::read_cases;
+use redrive_core::operator::case::{OpenKeys, case_of};
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::expiry::{self, ExpiryScan, ExpiryScanResult};
 use redrive_core::time::Timestamp;
@@ -130,7 +133,12 @@ impl<'a> Pass<'a> {
             read.map_err(|error| failed(topic, error))?;
         }
         backlog.retain(|arrival| arrival.as_millis() >= 0);
-        let mut expiry_filter = scan.filter(&backlog, MAX_KEY_BYTES);
+        // After the lanes, so that a record that becomes a dead letter meanwhile is seen in one of both.
+        let open = pass
+            .open_keys(kafka, pipeline)
+            .map_err(|error| format!("the open cases cannot be read: {error}"))?;
+        backlog.extend(open.unknown_since);
+        let mut expiry_filter = scan.filter(&backlog, MAX_KEY_BYTES).keeping(open.keys);
         let topic = &pipeline.state.name;
         let read = pass.read(topic, scan.from, |entry| {
             expiry_filter.take(Offset(entry.offset()), entry.key(), entry.payload());
@@ -138,6 +146,34 @@ impl<'a> Pass<'a> {
         });
         read.map(|()| expiry_filter.end())
             .map_err(|error| failed(topic, error))
+    }
+
+    /// The keys of the unfinished cases. If those expire, they do so before their keys.
+    fn open_keys(&self, kafka: &Kafka, pipeline: &Pipeline) -> Result<OpenKeys, String> {
+        if pipeline.policy.dead_letters.open_cases_expire {
+            return Ok(OpenKeys::default());
+        }
+        let task = self.partition;
+        let cases = RangeReader::open(kafka, pipeline, Isolation::Committed)
+            .and_then(|logs| read_cases(&logs, &pipeline.cases.name, &[task]));
+        let cases = cases.map_err(|error| error.to_string())?.remove(&task);
+        let Some(cases) = cases.filter(|cases| cases.oldest_unfinished().is_some()) else {
+            return Ok(OpenKeys::default());
+        };
+        let mut open = OpenKeys::new(&cases);
+        let topic = &pipeline.dead_letter.name;
+        let mut converter = Converter::default();
+        let read = self.read(topic, Offset(0), |letter| {
+            let letter = converter.record(letter);
+            open.take(
+                &pipeline.policy,
+                &cases,
+                &case_of(topic, task, &letter),
+                &letter,
+            );
+            ControlFlow::Continue(())
+        });
+        read.map(|()| open).map_err(|error| error.to_string())
     }
 
     /// The timestamp of the first uncopied record of each source partition that has one.

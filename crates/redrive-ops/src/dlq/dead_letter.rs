@@ -8,7 +8,7 @@ use redrive_core::admission::OVERTAKEN;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, State, case_of};
 use redrive_core::record::class::Reason;
-use redrive_core::record::headers::{self, name};
+use redrive_core::record::headers::{self, name, renewed};
 use redrive_core::record::history::History;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
@@ -26,7 +26,10 @@ pub struct DeadLetter {
     /// of `place`, or of its copy in the input topic.
     pub(crate) task: Partition,
     pub(super) has_moved: bool,
+    /// A renewed dead letter has its first timestamp here.
     pub(crate) record: Record,
+    /// The timestamp that the topic has for it.
+    pub(crate) stored_at: Timestamp,
     pub id: CaseId,
     pub(crate) case: Case,
     /// The case needs attention, and the source record that it refers to is deleted.
@@ -51,6 +54,8 @@ pub struct DeadLetter {
 impl DeadLetter {
     /// Starts with an open case. A record without origin headers is its own origin.
     pub(crate) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
+        let stored_at = record.timestamp;
+        let record = renewed::original(record);
         let place = origin_of(topic, partition, &record);
         let id = case_of(topic, partition, &record);
         let born = parsed(&record, &name::ORIGIN_TIMESTAMP)
@@ -63,6 +68,7 @@ impl DeadLetter {
             case: Case::open(record.timestamp, born),
             failed_at: record.timestamp,
             record,
+            stored_at,
             is_of_other_group: false,
             is_lost: false,
             is_history_lost: false,

@@ -171,6 +171,7 @@ fn acls(report: AclReport) -> Vec<Finding> {
     let AclReport {
         missing,
         without_alter,
+        without_delete,
         unchecked,
     } = report;
     let hint = "`redrive acls --role worker` lists the ACLs to grant";
@@ -189,6 +190,13 @@ fn acls(report: AclReport) -> Vec<Finding> {
         let text = format!(
             "the principal lacks ALTER on {}, so a source that gains partitions needs `redrive topics grow`",
             without_alter.join(", ")
+        );
+        findings.push(Check::Acls.warning(text).hint(hint));
+    }
+    if !without_delete.is_empty() {
+        let text = format!(
+            "the principal lacks DELETE on {}, so workers cannot trim finished records, and do not raise the retention",
+            without_delete.join(", ")
         );
         findings.push(Check::Acls.warning(text).hint(hint));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Check, Finding};
 use redrive_core::text::count::counted;
-use redrive_kafka::admin::plan::{MAX_MESSAGE_BYTES, Raise, TopicAction, TopicPlan, format_held};
+use redrive_kafka::admin::plan::{TopicAction, TopicPlan, format_held};
 use redrive_kafka::restore::deployment::{ChangeVerdict, Deployment};
 use redrive_topology::model::Topology;
 
@@ -41,12 +41,10 @@ pub(super) fn findings(topology: &Topology, plan: &TopicPlan) -> Vec<Finding> {
         }
     }
     let mut warnings = ByText::default();
-    for Raise { topic, from, to } in plan.raises() {
+    for raise in plan.raises() {
         warnings.add(
-            format!(
-                "`{MAX_MESSAGE_BYTES}` is {from}, but the largest records need {to}\nhint: {APPLY}"
-            ),
-            topic,
+            format!("{}\nhint: {APPLY}", raise.shortfall()),
+            &raise.topic,
         );
     }
     let mut findings: Vec<_> = failures

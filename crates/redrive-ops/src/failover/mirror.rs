@@ -14,6 +14,7 @@ use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{CasePlacement, CasePlacements, case_of};
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
+use redrive_core::record::headers::renewed;
 use redrive_core::record::headers::report::RETURN;
 use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TopicId, TopicName};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
@@ -375,7 +376,7 @@ impl<'a> Mirror<'a> {
         let topic = &pipeline.dead_letter.name;
         self.each(topic, None, |on, letter| {
             let moved = placements.task_of(&case_of(topic, on, &letter), on);
-            take(moved.unwrap_or(on), letter);
+            take(moved.unwrap_or(on), renewed::original(letter));
         })
     }
 

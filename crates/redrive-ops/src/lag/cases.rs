@@ -72,6 +72,7 @@ pub(super) fn of(
         .flat_map(|news| &news.references)
         .filter_map(|(born, ..)| left_of(*born));
     cases.evidence_expires_seconds = awaiting
+        .filter(|_| policy.open_cases_expire)
         .map(|age| policy.retention.as_secs_f64() - age)
         .chain(referred)
         .chain(unlisted)

@@ -13,6 +13,29 @@ pub fn expiry_scan_failed(t: &Telemetry, partition: Partition, detail: &str) {
     warn!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "key expiry scan failed: expired keys remain until the next scan");
 }
 
+/// The worker may not trim these topics, or not raise their retention.
+pub fn upkeep_lacks_acl(t: &Telemetry, operation: &str, topics: &str) {
+    warn!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        topics,
+        hint = "grant what `redrive acls --role worker` lists",
+        "the worker lacks the ACL {operation}: until it can trim these topics and raise their retention, \
+         a long stop loses waiting records and open cases"
+    );
+}
+
+/// Trimming a topic, raising its retention or renewing its open cases has failed.
+pub fn upkeep_failed(t: &Telemetry, topic: &str, detail: &str) {
+    warn!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        topic,
+        detail,
+        "topic upkeep is incomplete: the next pass tries again"
+    );
+}
+
 /// A held record is missing from the state topic.
 /// It was written at `offset`.
 pub fn held_missing(t: &Telemetry, partition: Partition, offset: Offset) {

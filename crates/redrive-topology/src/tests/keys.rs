@@ -209,12 +209,11 @@ fn every_default_is_valid_and_is_in_its_description() {
 fn the_defaults_of_the_core_types_are_those_of_the_keys() {
     use redrive_core::config::policy::{DeadLetterPolicy, HeldBounds};
 
-    use crate::dead_letter::{ALLOW_EDIT, MAX_REPLAYS, RETENTION};
+    use crate::dead_letter::{ALLOW_EDIT, MAX_REPLAYS};
     use crate::order::{HELD_BYTES, HELD_PER_KEY};
 
     let policy = DeadLetterPolicy::default();
     let held = HeldBounds::default();
-    assert_eq!(RETENTION.default(), policy.retention);
     assert_eq!(ALLOW_EDIT.default(), policy.allow_edit);
     assert_eq!(MAX_REPLAYS.default(), policy.max_replays);
     assert_eq!(HELD_PER_KEY.default(), held.per_key);

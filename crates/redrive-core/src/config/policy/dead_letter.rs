@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::record::mask::Mask;
+use crate::time::Timestamp;
 
 /// Cases are retained this many times as long as dead letters.
 const CASES_RETENTION_FACTOR: u32 = 3;
@@ -10,8 +11,10 @@ const CASES_RETENTION_FACTOR: u32 = 3;
 /// The retention, ownership and replay settings of dead letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterPolicy {
-    /// How long dead letters are kept.
+    /// How long the dead letters of finished cases are kept.
     pub retention: Duration,
+    /// Whether those of unfinished cases expire too, because the topology sets the retention.
+    pub open_cases_expire: bool,
     /// Who is responsible for them.
     pub owner: Option<String>,
     /// The runbook for handling them.
@@ -25,7 +28,16 @@ pub struct DeadLetterPolicy {
 }
 
 impl DeadLetterPolicy {
-    /// How long a case is kept after its last change.
+    /// The unfinished cases that were opened before this time have lost their dead letters.
+    pub fn open_since(&self, now: Timestamp) -> Timestamp {
+        if self.open_cases_expire {
+            now.minus(self.retention)
+        } else {
+            Timestamp::from_millis(0)
+        }
+    }
+
+    /// How long a finished case is kept after its last change.
     pub const fn cases_retention(&self) -> Duration {
         self.retention.saturating_mul(CASES_RETENTION_FACTOR)
     }
@@ -36,6 +48,7 @@ impl Default for DeadLetterPolicy {
         let retention = Duration::from_secs(14 * 86_400);
         Self {
             retention,
+            open_cases_expire: false,
             owner: None,
             runbook: None,
             mask: Mask::default(),

@@ -1,11 +1,12 @@
 //! In-memory index of a task's cases. Second precision and interned names keep each case at about
 //! 40 bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::{Case, CaseFloor, CaseId, CasePlacement, Holder, State, Step};
+use crate::config::policy::DeadLetterPolicy;
 use crate::record::position::{Origin, Partition};
 use crate::state::case_floor::LEAST_FLOOR;
 use crate::state::compact::{CompactMap, Pack, Reader, Unpack, Writer};
@@ -83,8 +84,12 @@ impl CaseIndex {
     pub fn take_entry(&mut self, task: Partition, key: &[u8], value: Option<&Bytes>) {
         let bytes = value.map(|value| &value[..]);
         if let Some(step) = Step::read(key, value) {
+            // A renewed step can follow a later one.
+            let is_outdated = self.slots.get(&step.id).is_some_and(|known| {
+                known.opened == Seconds::of(step.case.opened) && known.version > step.case.version
+            });
             // A worker of an earlier release does not know that a case has left.
-            if self.moved_to(&step.id).is_none() {
+            if self.moved_to(&step.id).is_none() && !is_outdated {
                 self.set(&step.id, &step.case);
             }
         } else if let Some(placement) = CasePlacement::read(key, bytes) {
@@ -97,6 +102,11 @@ impl CaseIndex {
     /// The task to which a case has moved from this one.
     pub fn moved_to(&self, id: &CaseId) -> Option<Partition> {
         self.departed.get(id).map(|(task, _)| task)
+    }
+
+    /// The tasks to which cases have moved from this one.
+    pub fn destinations(&self) -> BTreeSet<Partition> {
+        self.departed.values().map(|(task, _)| task).collect()
     }
 
     /// The partition of the dead letter of a case, unless that is this task's.
@@ -175,19 +185,30 @@ impl CaseIndex {
         }
     }
 
-    /// Removes the cases last changed before `before`, mirroring the topic's retention.
-    pub fn forget(&mut self, before: Timestamp) {
+    /// Removes the cases that the topic no longer has at `now`.
+    pub fn forget(&mut self, policy: &DeadLetterPolicy, now: Timestamp) {
+        let before = now.minus(policy.cases_retention());
         let mut slots = std::mem::take(&mut self.slots);
         slots.retain(|_, slot| {
-            let is_kept = slot.changed >= Seconds::of(before);
+            let is_kept = slot.changed >= Seconds::of(before)
+                || !(policy.open_cases_expire || slot.state.is_finished());
             if !is_kept {
                 self.uncount(slot);
             }
             is_kept
         });
+        // Only the other task knows whether a case that has left is finished.
+        self.departed
+            .retain(|_, (_, moved)| *moved >= before || !policy.open_cases_expire);
+        self.arrived
+            .retain(|id, (_, moved)| *moved >= before || slots.contains_key(id));
         self.slots = slots;
-        self.departed.retain(|_, (_, moved)| *moved >= before);
-        self.arrived.retain(|_, (_, moved)| *moved >= before);
+    }
+
+    /// When the oldest unfinished case was opened, up to a minute early.
+    pub fn oldest_unfinished(&self) -> Option<Timestamp> {
+        let opened = self.kinds.keys().filter_map(|kind| kind.opened);
+        opened.min().map(Seconds::time)
     }
 
     /// Makes all later cases of the task have higher numbers than `floor`.
@@ -237,6 +258,7 @@ impl CaseIndex {
             task,
             at,
         } = placement;
+        let known = self.case(id);
         if let Some(slot) = self.slots.remove(id) {
             self.uncount(&slot);
         }
@@ -245,6 +267,10 @@ impl CaseIndex {
         self.departed.set(id, departure.as_ref());
         let arrival = (is_here && *letter != own).then_some((*letter, *at));
         self.arrived.set(id, arrival.as_ref());
+        // A renewed placement can follow a step that is later than the renewed ones.
+        if let Some(case) = known.filter(|_| is_here) {
+            self.set(id, &case);
+        }
     }
 
     /// This case and the later ones of its origin.

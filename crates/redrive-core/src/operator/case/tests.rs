@@ -178,7 +178,7 @@ fn nobody_can_act_on_a_case_whose_step_is_truncated_or_of_a_newer_format() {
         let Step { id, case, .. } = Step::read(KEY, Some(&value.into())).unwrap();
         let mut index = CaseIndex::default();
         index.set(&id, &case);
-        index.forget(at(4_000_000_000));
+        index.forget(&expiring_at_once(), at(4_000_000_000));
         let kept = index.case(&id).unwrap();
         assert_eq!(
             (kept.state, kept.version, allowed(&kept, 4_000_000_000)),
@@ -289,7 +289,7 @@ fn a_tally_follows_changes_leases_retention_and_removals() {
         counts(&index, 3, 62),
         ("1 recovered, 2 evidence-lost".to_owned(), vec![])
     );
-    index.forget(at(9));
+    index.forget(&expiring_at_once(), at(9));
     assert_eq!(counts(&index, 2, 62), ("1 recovered".to_owned(), vec![]));
 }
 
@@ -331,4 +331,12 @@ fn cases_before_the_first_dead_letter_have_lost_their_evidence_even_within_one_m
     assert_eq!(counts(&index), [1, 1]);
     index.set_first_letter(second(62));
     assert_eq!(counts(&index), [2, 0]);
+}
+
+fn expiring_at_once() -> crate::config::policy::DeadLetterPolicy {
+    crate::config::policy::DeadLetterPolicy {
+        retention: Duration::ZERO,
+        open_cases_expire: true,
+        ..Default::default()
+    }
 }

@@ -304,10 +304,22 @@ fn a_success_whose_output_is_refused_is_overtaken_by_the_record_that_was_called_
 fn a_tail_is_deleted_when_its_cases_have_expired() {
     let mut policy = parking();
     policy.dead_letters.retention = Duration::from_secs(60);
+    policy.dead_letters.open_cases_expire = true;
     let mut scene = Scene::with(policy);
     scene.sends(fails(Class::Permanent));
     assert_eq!(scene.task.keys().tails.len(), 1);
     scene.task.worker.wait(3_600_000);
     scene.calls(done());
     assert!(scene.task.keys().tails.is_empty());
+}
+
+#[test]
+fn the_tail_of_an_open_case_outlasts_the_retention() {
+    let mut policy = parking();
+    policy.dead_letters.retention = Duration::from_secs(60);
+    let mut scene = Scene::with(policy);
+    scene.sends(fails(Class::Permanent));
+    scene.task.worker.wait(3_600_000);
+    // A success of the same key would remove the tail too.
+    assert_eq!(scene.task.keys().tails.len(), 1);
 }

@@ -127,8 +127,19 @@ impl Control {
 
     pub(crate) fn expire_cases(&mut self, policy: &Policy, now: Timestamp) {
         if let Some(index) = &mut self.cases.index {
-            index.forget(now.minus(policy.dead_letters.cases_retention()));
+            index.forget(&policy.dead_letters, now);
         }
+    }
+
+    /// The time since which a dead letter may still be replayed, if that is not limited by the retention.
+    pub(crate) fn replayable_since(&self, policy: &Policy) -> Option<Timestamp> {
+        if policy.dead_letters.open_cases_expire {
+            return None;
+        }
+        self.cases().map_or(
+            Some(Timestamp::from_millis(0)),
+            CaseIndex::oldest_unfinished,
+        )
     }
 
     pub(crate) fn set_first_letter(&mut self, time: Timestamp) {

@@ -164,8 +164,13 @@ impl Tails {
         });
     }
 
-    /// Removes the tails whose dead letters are no longer kept.
-    pub(crate) fn expire(&mut self, age: Duration, now: Timestamp) {
+    /// Removes the tails that are older than `age`. Those that a case opened at `open_since` or later may
+    /// need stay, while half of the memory is free for new ones. Without its tail, a case counts as overtaken.
+    pub(crate) fn expire(&mut self, age: Duration, open_since: Option<Timestamp>, now: Timestamp) {
+        /// A tail is extended before the commit that opens its case.
+        const MARGIN: Duration = Duration::from_secs(24 * 60 * 60);
+        let open_since = open_since.filter(|_| self.bytes < self.limit / 2);
+        let age = open_since.map_or(age, |since| age.max(now.since(since.minus(MARGIN))));
         let old = self
             .keys
             .iter()

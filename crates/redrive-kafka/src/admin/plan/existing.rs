@@ -82,11 +82,13 @@ pub(super) fn raise(
 ) -> Option<Raise> {
     let from = here.max_message_bytes()?;
     let to = spec.size_limit(source_limit(spec, source).ok()?)?;
-    (from < to).then(|| Raise {
+    let raise = Raise {
         topic: topic.to_string(),
-        from,
-        to,
-    })
+        setting: MAX_MESSAGE_BYTES,
+        from: from.try_into().ok()?,
+        to: to.try_into().ok()?,
+    };
+    (from < to).then_some(raise)
 }
 
 /// Returns a warning if `topics.config` leaves a topic with a lower size limit than its source.

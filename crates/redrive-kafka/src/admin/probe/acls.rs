@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rdkafka::consumer::Consumer;
 
+use crate::admin::plan::retention;
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
 use crate::admin::{acl, topic_spec};
 use crate::client::error::AdminError;
 use crate::client::offsets::topic_names;
 use crate::client::raw::authorization::{self, Authorized, Resource};
+use crate::drained::Drained;
 use crate::operator::group_info::retry_request;
 use redrive_topology::model::Topology;
 
@@ -19,6 +21,8 @@ pub struct AclReport {
     pub missing: Vec<MissingAcl>,
     /// The topics to which a worker cannot add partitions. It needs that only when the source grows.
     pub without_alter: Vec<String>,
+    /// The topics that a worker cannot trim.
+    pub without_delete: Vec<String>,
     /// The resources for which the brokers report no permissions, or that do not exist yet.
     pub unchecked: Vec<String>,
 }
@@ -36,6 +40,7 @@ enum Operation {
     Read,
     Write,
     Alter,
+    Delete,
 }
 
 impl ClusterProbe<'_> {
@@ -55,7 +60,13 @@ impl ClusterProbe<'_> {
                 Resource::Group(name) => format!("group `{name}`"),
             };
             let authorized = self.authorized(resource)?;
-            let Authorized::Operations { read, write, alter } = authorized else {
+            let Authorized::Operations {
+                read,
+                write,
+                alter,
+                delete,
+            } = authorized
+            else {
                 report.unchecked.push(name);
                 continue;
             };
@@ -63,6 +74,12 @@ impl ClusterProbe<'_> {
                 let (operation, is_allowed) = match operation {
                     Operation::Read => ("READ", read),
                     Operation::Write => ("WRITE", write),
+                    Operation::Delete => {
+                        report
+                            .without_delete
+                            .extend((!delete).then(|| name.clone()));
+                        continue;
+                    }
                     Operation::Alter => {
                         report.without_alter.extend((!alter).then(|| name.clone()));
                         continue;
@@ -118,6 +135,12 @@ fn needed<'a>(
         if pipeline.policy.sources.is_none() {
             for topic in acl::created(pipeline) {
                 add(Resource::Topic(topic.as_str()), Operation::Alter);
+            }
+        }
+        let trimmed = retention::trimmed_topics(pipeline, &Drained::default(), &BTreeMap::new());
+        for topic in acl::created(pipeline) {
+            if trimmed.iter().any(|trimmed| trimmed.name == *topic) {
+                add(Resource::Topic(topic.as_str()), Operation::Delete);
             }
         }
         let others = [&pipeline.replay, &topology.audit, &topology.bulletins];

@@ -25,6 +25,7 @@ pub(crate) enum Authorized {
         read: bool,
         write: bool,
         alter: bool,
+        delete: bool,
     },
     /// The resource does not exist, or the brokers do not report the operations.
     Unknown,
@@ -138,6 +139,7 @@ fn classify(
         read: operations.contains(&Operation::RD_KAFKA_ACL_OPERATION_READ),
         write: operations.contains(&Operation::RD_KAFKA_ACL_OPERATION_WRITE),
         alter: operations.contains(&Operation::RD_KAFKA_ACL_OPERATION_ALTER),
+        delete: operations.contains(&Operation::RD_KAFKA_ACL_OPERATION_DELETE),
     };
     match code {
         // A successful request proves DESCRIBE, so an empty list is not an answer.

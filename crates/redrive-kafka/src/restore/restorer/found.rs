@@ -22,6 +22,11 @@ use redrive_telemetry::event::task::LossCause;
 pub enum BackgroundResult {
     /// An expiry scan has finished.
     Expiry(ExpiredKeys),
+    /// A pass of [`crate::upkeep::Upkeep`] has ended.
+    Upkeep {
+        tasks: Vec<Partition>,
+        hindrances: crate::upkeep::Hindrances,
+    },
     /// An expiry scan has failed. An empty [`Self::Expiry`] follows.
     ExpiryScanFailed {
         partition: Partition,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use super::CaseReader;
 use crate::dlq::filter::Filter;
@@ -12,11 +11,7 @@ use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 use redrive_kafka::reader::range_reader::Stop;
 
-/// A dead letter can follow one whose timestamp is this much later, because of the workers' clocks.
-const CLOCK_ERROR: Duration = Duration::from_secs(300);
-
-/// The matching cases that need attention and are older than the first dead letter of their partition,
-/// each with its task.
+/// The matching cases that need attention and have no dead letter, each with its task.
 pub(super) fn cases(
     reader: &CaseReader<'_>,
     filter: &Filter,
@@ -76,10 +71,11 @@ pub(super) fn cases(
         let Some(mut found) = found.remove(&range.partition) else {
             continue;
         };
-        if let Some(first) = first_letters.get(&range.partition) {
+        if first_letters.contains_key(&range.partition) {
+            // A renewed dead letter can be anywhere in its partition.
             reader.letters(std::slice::from_ref(range), |letter| {
                 found.remove(&letter.id);
-                if found.is_empty() || letter.record.timestamp > first.plus(CLOCK_ERROR) {
+                if found.is_empty() {
                     ControlFlow::Break(())
                 } else {
                     ControlFlow::Continue(())

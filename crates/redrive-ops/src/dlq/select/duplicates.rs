@@ -1,4 +1,4 @@
-//! Recognises the dead letters that a mirror has written more than once.
+//! Recognises the dead letters that a mirror or a renewal has written more than once.
 //!
 //! A mirror that restarts copies its last records again, with their partitions, timestamps and
 //! headers. The copies are near each other, so it is enough to remember the recent dead letters.

@@ -48,9 +48,6 @@ impl History {
     /// Each step once, with the partition of its dead letter.
     pub(super) fn into_steps(mut self) -> Vec<(Partition, Step)> {
         let mut steps = std::mem::take(&mut self.steps);
-        if self.letters.is_empty() {
-            return steps;
-        }
         for (task, step) in &mut steps {
             *task = self.letter_of(&step.id, *task);
         }

@@ -50,7 +50,7 @@ struct Search<'a> {
     seen: SeenCases,
     /// How many dead letters of this window may turn out to have a copy on an earlier page.
     uncertain: usize,
-    /// By task, the time of the oldest dead letter that was read.
+    /// By task, the oldest timestamp that was read. No unread dead letter was written later.
     reached: BTreeMap<Partition, Timestamp>,
     changed: CaseChanges,
     /// The unread ranges of the cases topic.
@@ -139,7 +139,7 @@ impl Search<'_> {
         let reader = self.reader;
         reader.letters(window, |letter| {
             next.insert(letter.place.partition, letter.place.offset.next());
-            keep_oldest(&mut self.reached, letter.task, letter.record.timestamp);
+            keep_oldest(&mut self.reached, letter.task, letter.stored_at);
             // Copies have the same time, so those at the cursor's time can be on both sides of it.
             if self
                 .after

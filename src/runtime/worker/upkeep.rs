@@ -1,0 +1,107 @@
+//! Decides when a worker trims its tasks' partitions and renews their open cases, and reports the result.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redrive_core::record::position::Partition;
+use redrive_core::time::Monotonic;
+use redrive_core::worker::status::Stats;
+use redrive_kafka::admin::trimming::Hindrance;
+use redrive_kafka::upkeep::Hindrances;
+use redrive_telemetry::{Telemetry, event};
+
+/// Lets the tasks of one assignment share their first pass.
+const FIRST_DELAY: Duration = Duration::from_secs(10);
+/// A pass reads the cases of its tasks. Records are kept for days, so four a day suffice.
+const INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
+/// After a failure or a missing ACL, both of which can end at any time.
+const RETRY_DELAY: Duration = Duration::from_secs(15 * 60);
+
+/// When the next pass of each restored task is due.
+#[derive(Debug, Default)]
+pub(super) struct UpkeepSchedule(BTreeMap<Partition, Monotonic>);
+
+impl UpkeepSchedule {
+    /// The tasks for a pass that starts now.
+    pub(super) fn due(&mut self, stats: &Stats, now: Monotonic) -> Option<Vec<Partition>> {
+        let restored = stats.tasks.iter().filter(|(_, status)| !status.restoring);
+        let next = |task: Partition| self.0.get(&task).copied().unwrap_or(now.plus(FIRST_DELAY));
+        self.0 = restored.map(|(task, _)| (*task, next(*task))).collect();
+        if self.0.values().all(|at| now < *at) {
+            return None;
+        }
+        let mut tasks = Vec::new();
+        for (task, at) in &mut self.0 {
+            if *at <= now.plus(FIRST_DELAY) {
+                *at = now.plus(INTERVAL);
+                tasks.push(*task);
+            }
+        }
+        Some(tasks)
+    }
+
+    pub(super) fn on_ended(
+        &mut self,
+        tasks: &[Partition],
+        hindrances: &Hindrances,
+        now: Monotonic,
+    ) {
+        let mut hindrances = hindrances.iter();
+        if hindrances.any(|(_, hindrance)| !matches!(hindrance, Hindrance::Refused(_))) {
+            let hindered = self.0.iter_mut().filter(|(task, _)| tasks.contains(task));
+            hindered.for_each(|(_, at)| *at = now.plus(RETRY_DELAY));
+        }
+    }
+}
+
+/// Logs one warning for each missing ACL, and for each other hindrance.
+pub(super) fn report(telemetry: &Telemetry, hindrances: &Hindrances) {
+    let mut lacking = BTreeMap::<&str, Vec<&str>>::new();
+    for (topic, hindrance) in hindrances {
+        let topic = topic.as_str();
+        match hindrance {
+            Hindrance::LacksDelete => lacking.entry("Delete").or_default().push(topic),
+            Hindrance::LacksAlterConfigs => lacking.entry("AlterConfigs").or_default().push(topic),
+            Hindrance::Refused(detail) | Hindrance::Failed(detail) => {
+                event::state::upkeep_failed(telemetry, topic, detail);
+            }
+        }
+    }
+    for (operation, topics) in lacking {
+        event::state::upkeep_lacks_acl(telemetry, operation, &topics.join(", "));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redrive_core::record::position::TopicName;
+    use redrive_core::worker::status::TaskStatus;
+
+    use super::*;
+
+    #[test]
+    fn only_restored_tasks_get_passes_and_a_hindered_pass_is_repeated_sooner() {
+        let task = |partition, restoring| {
+            let status = TaskStatus {
+                restoring,
+                ..TaskStatus::default()
+            };
+            (Partition(partition), status)
+        };
+        let stats = Stats {
+            tasks: vec![task(0, false), task(1, true)],
+            ..Stats::default()
+        };
+        let at = Monotonic::from_start;
+        let first = Some(vec![Partition(0)]);
+        let mut schedule = UpkeepSchedule::default();
+        assert_eq!(schedule.due(&stats, at(Duration::ZERO)), None);
+        assert_eq!(schedule.due(&stats, at(FIRST_DELAY)), first);
+        assert_eq!(schedule.due(&stats, at(INTERVAL)), None);
+        assert_eq!(schedule.due(&stats, at(INTERVAL * 2)), first);
+
+        let hindrances = vec![(TopicName::new("dlq"), Hindrance::LacksDelete)];
+        schedule.on_ended(&[Partition(0)], &hindrances, at(INTERVAL * 2));
+        assert_eq!(schedule.due(&stats, at(INTERVAL * 2 + RETRY_DELAY)), first);
+    }
+}
