@@ -3,11 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::iter::successors;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::http::StatusCode;
 
 use crate::bank::{Outage, PaymentService, SUCCEEDS};
 use crate::binary::Binary;
-use crate::fixture::TestPipeline;
-use crate::handler::now;
+use crate::control::redrive;
+use crate::fixture::{TestPipeline, serve};
+use crate::handler::{now, text_response};
 use crate::process::eventually;
 use crate::size;
 use crate::support::{FetchedRecord, Kafka};
@@ -45,6 +49,36 @@ fn a_silent_handler_causes_no_dead_letter_and_only_probes_use_attempts() {
 #[test]
 fn a_silent_handler_with_verify_causes_no_dead_letter_and_no_repeated_payment() {
     run_outage(Outage::Silent, Unknown::Verify);
+}
+
+#[test]
+fn an_outage_with_500s_shows_in_the_status_and_lasts_through_a_restart() {
+    static IS_UP: AtomicBool = AtomicBool::new(false);
+    let handler = serve(|_, value| match IS_UP.load(Ordering::Relaxed) {
+        true => text_response(StatusCode::OK, value),
+        false => text_response(StatusCode::INTERNAL_SERVER_ERROR, "no database"),
+    });
+    let draft = TopologyBuilder::new(Kafka::shared(), 1).http(&handler.url);
+    let test = TestPipeline::of(&draft.tiers(&["1s"])).served_by(handler);
+    test.produce((0..100).map(|key| (format!("key-{key}"), "order")));
+    let await_outage = || {
+        eventually("the status shows the outage", || {
+            let (_, status, _) = redrive(&test.text, &["status"]);
+            status.contains("no record is exhausted until a call succeeds")
+        });
+    };
+    let first = test.run(0);
+    await_outage();
+    assert_eq!(first.end().code(), Some(0));
+    let calls = test.handler().starts().len();
+    let _second = test.run(0);
+    eventually("every record has failed again", || {
+        test.handler().starts().len() >= calls + 200
+    });
+    await_outage();
+    IS_UP.store(true, Ordering::Relaxed);
+    test.drain();
+    assert_eq!((test.outputs().len(), test.dead_letters().len()), (100, 0));
 }
 
 fn run_outage(outage: Outage, unknown: Unknown) {

@@ -35,7 +35,7 @@ impl Scene {
     fn new(partitions: i32, add: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> Self {
         let kafka = &Proxy::shared().kafka;
         let handler = serve(Plan::respond);
-        let draft = TopologyBuilder::new(kafka, partitions).http(&handler.url);
+        let draft = Plan::draft(kafka, partitions, &handler.url);
         let test = TestPipeline::on(kafka, &add(draft)).served_by(handler);
         Self { test }
     }

@@ -151,7 +151,7 @@ pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timest
 /// A handler's `Retry-After`, unless not even a first attempt could wait that long before its deadline.
 /// Such a value is more likely in another unit, and must not cancel the retry schedule.
 pub fn plausible_wait(policy: &Policy, asked: Option<Duration>) -> Option<Duration> {
-    asked.filter(|asked| asked.saturating_add(policy.handler_timeout) < policy.deadline)
+    asked.filter(|asked| asked.saturating_add(policy.handler_timeout) <= policy.deadline)
 }
 
 /// Returns the maximum number of attempts for a record that keeps failing this way.

@@ -15,9 +15,6 @@ const RESPONSES: Responses = Responses {
 };
 
 /// Responds with 200 and the order, 500 for a planned failure, or 422 for an invalid order.
-///
-/// A 503 would report an outage of the whole handler, and the circuit breaker would wait for it to
-/// end.
 pub(crate) fn answer(attempt: u32, order: Bytes) -> HandlerResponse {
     RESPONSES.respond(parse_plan(&order), attempt, order)
 }

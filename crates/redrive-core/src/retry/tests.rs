@@ -128,7 +128,11 @@ fn retry_after_never_shortens_the_scheduled_wait() {
 fn a_retry_after_beyond_the_deadline_leaves_the_schedule_as_it_is() {
     let policy = policy(&[5, 60]);
     let deadline = Some(NOW.plus(policy.deadline));
-    for asked in [policy.deadline, secs(1_800_000_000), Duration::MAX] {
+    for asked in [
+        policy.deadline + secs(1),
+        secs(1_800_000_000),
+        Duration::MAX,
+    ] {
         let failure = failure(Class::Throttled, Some(asked));
         let step = |attempt| after_attempt(&policy, &failure, attempt, NOW, deadline);
         assert_eq!([step(1), step(2)], [tier(0, secs(5)), tier(1, secs(60))]);

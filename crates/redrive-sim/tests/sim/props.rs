@@ -373,7 +373,7 @@ proptest! {
                 Step::Tier { tier, wait } => {
                     prop_assert!(attempt < most);
                     prop_assert!(wait >= policy.schedule.delay(tier).unwrap(), "due before its lane is");
-                    prop_assert!(asked.is_none_or(|asked| wait >= asked || asked + policy.handler_timeout >= policy.deadline), "earlier than requested");
+                    prop_assert!(asked.is_none_or(|asked| wait >= asked || asked + policy.handler_timeout > policy.deadline), "earlier than requested");
                 }
                 Step::DeadLetter(reason) => {
                     prop_assert_eq!(reason, Reason::Exhausted);

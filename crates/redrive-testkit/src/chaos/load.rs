@@ -36,7 +36,6 @@ const SLOW_CALL: Duration = Duration::from_secs(3);
 
 const RESPONSES: Responses = Responses {
     content_type: "text/plain",
-    // A run of 503s would be an outage, in which retries use no attempts.
     failure_status: StatusCode::INTERNAL_SERVER_ERROR,
     fails_for_ever: "try later",
     broken: "nobody can do this",

@@ -96,6 +96,12 @@ impl Mode {
         } else {
             ""
         };
+        // Once only the records that always fail are left, they would look like an outage.
+        let breaker = if self.lossy().is_none() {
+            "limits.breaker = 'off'"
+        } else {
+            ""
+        };
         let order = self.order();
         format!(
             "handler.http.batch = {batch}
@@ -103,6 +109,7 @@ retry = {{ tiers = ['500ms', '2s'], last-tier-repeats = {repeats}, deadline = '1
 workers.commit-order = '{commit_order}'
 {order}
 {tenants}
+{breaker}
 "
         )
     }

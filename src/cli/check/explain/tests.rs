@@ -66,10 +66,7 @@ fn every_part_of_the_argument_affects_the_explanation() {
             "status=429 retry-after=7195",
             "attempt 2    at 1h 59m 55s → dead letter (deadline)",
         ),
-        (
-            "status=429 retry-after=7196",
-            "attempt 1    at 0ms → dead letter (deadline)",
-        ),
+        ("status=429 retry-after=7196", "dead letter (exhausted)"),
         ("status=500 elapsed=3h", "not repeated"),
         ("status=408 retry-after=1", "not repeated"),
         (

@@ -189,15 +189,17 @@ fn records_that_always_fail_do_not_keep_the_breaker_open_for_others() {
 }
 
 #[test]
-fn records_that_always_fail_are_exhausted_even_if_no_others_arrive() {
+fn records_that_always_fail_are_not_exhausted_until_a_call_succeeds() {
     let mut deployment = Deployment::new(breaking(), 1);
     deployment.answers(status(500));
     deployment.send(12);
     deployment.run(700_000);
-    assert_eq!(
-        deployment.header_values(Target::DeadLetter, "reason"),
-        ["exhausted"; 12]
-    );
+    assert!(deployment.to(Target::DeadLetter).is_empty());
+    assert!(deployment.marks[&P].to_string().contains(" outage=1"));
+    deployment.answers(done());
+    deployment.run(60_000);
+    assert_eq!(deployment.to(Target::Output).len(), 12);
+    assert!(deployment.marks[&P].recovery.outage.is_empty());
 }
 
 #[test]

@@ -117,8 +117,8 @@ fn a_success_of_another_route_does_not_end_the_restart_of_a_handler() {
 }
 
 #[test]
-fn records_that_are_always_cut_are_exhausted_although_no_call_succeeds() {
-    for (records, seconds) in [(5, 20), (30, 800)] {
+fn records_that_are_always_cut_end_although_no_call_succeeds() {
+    for (records, seconds) in [(5, 20), (30, 3_900)] {
         let mut deployment = counting_outages(&[1]);
         deployment.answers(failing(Cause::Cut));
         deployment.send(records);
@@ -247,17 +247,12 @@ fn a_last_attempt_that_cannot_connect_does_not_wait_in_memory_for_its_deadline()
 }
 
 #[test]
-fn other_failed_probes_count_again_after_ten_minutes() {
+fn an_outage_of_more_than_ten_minutes_exhausts_no_record() {
     let mut deployment = counting_outages(&[1, 2]);
     deployment.answers(status(503));
     deployment.send(30);
-    deployment.run(590_000);
+    deployment.run(1_200_000);
     assert!(deployment.to(Target::DeadLetter).is_empty());
-    deployment.run(600_000);
-    assert_eq!(
-        deployment.header_values(Target::DeadLetter, "reason"),
-        ["exhausted"; 30]
-    );
 }
 
 #[test]

@@ -258,7 +258,7 @@ fn a_tier_is_used_only_if_wait_and_timeout_end_by_the_deadline() {
         (8_500, 1_500, status(500), vec![0, 6_500], "exhausted"),
         (8_500, 1_501, status(500), vec![0], "deadline"),
         (22_000, 0, wait_for(20_000), vec![0, 20_000], "exhausted"),
-        (22_000, 0, wait_for(20_001), vec![0], "deadline"),
+        (22_000, 0, wait_for(20_001), vec![0, 5_000], "exhausted"),
     ] {
         let deadline = Duration::from_millis(deadline);
         let handler_timeout = Duration::from_secs(2);
