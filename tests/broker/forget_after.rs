@@ -81,6 +81,29 @@ fn no_key_expires_while_a_record_from_before_its_expiry_is_not_copied() {
 }
 
 #[test]
+fn a_key_with_an_open_case_does_not_expire() {
+    let kafka = Kafka::shared();
+    let draft = TopologyBuilder::new(kafka, 1)
+        .order(&ORDER.replace("70m", "30d"))
+        .fail("bad", None, "permanent");
+    let test = TestPipeline::of(&draft);
+    for key in ["bad", "good"] {
+        send(kafka, &test.topology, key, &[10]);
+    }
+    let process = test.run(0);
+    eventually("both have their fates", || test.fates() == 2);
+    assert_eq!(expired_keys(&test), 1);
+
+    let case = format!("{}/0/0", test.source());
+    let close = [
+        "dlq", "close", &case, "--as", "wont-fix", "--note", "no", "--yes",
+    ];
+    assert_eq!(redrive(&test.text, &close).0, Some(0));
+    assert_eq!(process.end().code(), Some(0));
+    assert_eq!(expired_keys(&test), 2);
+}
+
+#[test]
 fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
     let kafka = Kafka::shared();
     let probes = Probes::on_free_port();

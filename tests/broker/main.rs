@@ -84,6 +84,7 @@ mod rebalances;
 mod recreated_source;
 mod rejected_login;
 mod rejected_records;
+mod retention;
 mod routing;
 mod run_async;
 mod size_limits;

@@ -435,8 +435,9 @@ fn startup_warnings(plan: &TopicPlan, found: &TopicDescriptions) -> Vec<SettingW
     let too_low = raises.map(|raise| SettingWarning {
         topic: raise.topic.clone(),
         text: format!(
-            "{}; `redrive topics apply` raises it if the brokers allow that",
-            raise.shortfall()
+            "{}; `redrive topics apply` raises it to {} if the brokers allow that",
+            raise.shortfall(),
+            raise.to
         ),
     });
     let unknown = found.iter().filter_map(|(topic, found)| {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
-use crate::admin::trimming::{Hindrance, Lifetime, TrimmedTopic, Trimmer};
+use crate::admin::trimming::{Hindrance, Hindrances, Lifetime, TrimmedTopic, Trimmer};
 use crate::client::background::{CancelFlag, OnDemandThread};
 use crate::client::config::Isolation;
 use crate::client::error::{ClientError, OpsError};
@@ -29,9 +29,6 @@ use renewal::Renewer;
 /// The handle of the thread, which exists only during a pass.
 #[derive(Debug)]
 pub struct Upkeep(OnDemandThread<(Vec<Partition>, Timestamp)>);
-
-/// What a pass could not do, by topic.
-pub type Hindrances = Vec<(TopicName, Hindrance)>;
 
 /// The first offset to keep in each partition.
 type Kept = BTreeMap<Partition, Offset>;

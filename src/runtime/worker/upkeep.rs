@@ -6,8 +6,7 @@ use std::time::Duration;
 use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::status::Stats;
-use redrive_kafka::admin::trimming::Hindrance;
-use redrive_kafka::upkeep::Hindrances;
+use redrive_kafka::admin::trimming::{Hindrance, Hindrances};
 use redrive_telemetry::{Telemetry, event};
 
 /// Lets the tasks of one assignment share their first pass.

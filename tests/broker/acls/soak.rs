@@ -22,6 +22,10 @@ fn assert_each_is_needed(role: &'static str) {
     let without = |omitted: usize| {
         let trial = Trial::new(role, |at| at != omitted);
         let acl = &trial.acls()[omitted];
+        // A trial ends before the first trimming. The test with the ACLs of 0.5.0 waits for it.
+        if acl["operation"] == "delete" {
+            return None;
+        }
         let Err(symptom) = trial.exercise() else {
             return Some(format!("{acl} is not needed"));
         };

@@ -19,6 +19,9 @@ pub(crate) struct Trimmer {
     pub(crate) case_lifetimes: [Option<Lifetime>; 2],
 }
 
+/// What could not be done, by topic.
+pub type Hindrances = Vec<(TopicName, Hindrance)>;
+
 /// Why a topic was not trimmed, or its retention not raised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hindrance {

@@ -320,6 +320,6 @@ fn the_tail_of_an_open_case_outlasts_the_retention() {
     let mut scene = Scene::with(policy);
     scene.sends(fails(Class::Permanent));
     scene.task.worker.wait(3_600_000);
-    // A success of the same key would remove the tail too.
+    scene.calls(done());
     assert_eq!(scene.task.keys().tails.len(), 1);
 }

@@ -1,5 +1,6 @@
 //! The results that background threads send to the worker's loop.
 
+use crate::admin::trimming::Hindrances;
 use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
 use crate::restore::last_commit::Tear;
@@ -22,10 +23,10 @@ use redrive_telemetry::event::task::LossCause;
 pub enum BackgroundResult {
     /// An expiry scan has finished.
     Expiry(ExpiredKeys),
-    /// A pass of [`crate::upkeep::Upkeep`] has ended.
+    /// A pass of the upkeep has ended.
     Upkeep {
         tasks: Vec<Partition>,
-        hindrances: crate::upkeep::Hindrances,
+        hindrances: Hindrances,
     },
     /// An expiry scan has failed. An empty [`Self::Expiry`] follows.
     ExpiryScanFailed {
