@@ -278,12 +278,22 @@ fn describe_pipeline(pipeline: &Pipeline) -> Lines {
     jobs::describe(pipeline, &mut lines);
     sources::describe(pipeline, &mut lines);
     payload::describe(&pipeline.payload, &mut lines);
+    let kept = |topic: &OwnTopic, is_trimmed: bool| {
+        own_topic(topic)
+            + if is_trimmed {
+                ", longer if unfinished"
+            } else {
+                ""
+            }
+    };
+    let follows_source = pipeline.topics.inherited.retention;
     for tier in &pipeline.tiers {
-        lines.add(&tier.label, own_topic(&tier.topic));
+        lines.add(&tier.label, kept(&tier.topic, follows_source));
     }
-    lines.add("dlq", own_topic(&pipeline.dead_letter));
+    let keeps_cases = !policy.dead_letters.open_cases_expire;
+    lines.add("dlq", kept(&pipeline.dead_letter, keeps_cases));
     mask::describe(&policy.dead_letters.mask, &mut lines);
-    lines.add("replay", own_topic(&pipeline.replay));
+    lines.add("replay", kept(&pipeline.replay, follows_source));
     lines.add("state", own_topic(&pipeline.state));
     consumer::describe(pipeline, &mut lines);
     if policy.consumer.is_none() {

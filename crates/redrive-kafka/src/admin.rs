@@ -378,9 +378,11 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         listed,
     } = inspection;
     if !plan.only_grows() {
+        let raises = plan.raises().iter().filter(|raise| raise.is_required);
         let list = plan
             .open()
             .map(|step| format!("\n  {}", step.format_summary()))
+            .chain(raises.map(|raise| format!("\n  raise {}: {}", raise.topic, raise.shortfall())))
             .collect();
         let hint = match plan.verdict() {
             plan::PlanVerdict::Refused if plan.lacks_acl() => {
@@ -520,9 +522,8 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
             found.insert(topic.clone(), brokers.look(topic)?);
         }
     }
-    let mut plan = TopicPlan::of(topology, &drained, &found);
     let broker = brokers.settings(any_source(topology))?;
-    plan::safety::follow_sources(&mut plan, topology, &drained, &found, broker);
+    let mut plan = plan::safety::plan(topology, &drained, &found, broker);
     for (pipeline, sources) in all_sources() {
         for topic in &listed {
             if let Some(text) = near_match::warning(&pipeline.name, sources, topic) {

@@ -91,11 +91,11 @@ pipeline payments
   group        shop.payments, starts at latest
   handler      POST http://localhost/payments?***, timeout 2s, 64 at a time at most (adaptive)
   source       payments
-  retry.5s     shop.payments.retry.5s, kept 7d 5s
-  retry.1m     shop.payments.retry.1m, kept 7d 1m
-  retry.10m    shop.payments.retry.10m, kept 7d 10m
-  dlq          shop.payments.dlq, kept 14d
-  replay       shop.payments.replay, kept 7d
+  retry.5s     shop.payments.retry.5s, kept 7d 5s, longer if unfinished
+  retry.1m     shop.payments.retry.1m, kept 7d 1m, longer if unfinished
+  retry.10m    shop.payments.retry.10m, kept 7d 10m, longer if unfinished
+  dlq          shop.payments.dlq, kept 14d, longer if unfinished
+  replay       shop.payments.replay, kept 7d, longer if unfinished
   state        shop.payments.state, compacted
   output       payments.applied
   stale-output payments.stale
@@ -114,9 +114,9 @@ pipeline audit
   handler      passthrough, failure rules: 0
   source       audit
   decode       json
-  retry.1h     shop.audit.retry.1h, kept 7d 1h
-  dlq          shop.audit.dlq, kept 14d
-  replay       shop.audit.replay, kept 7d
+  retry.1h     shop.audit.retry.1h, kept 7d 1h, longer if unfinished
+  dlq          shop.audit.dlq, kept 14d, longer if unfinished
+  replay       shop.audit.replay, kept 7d, longer if unfinished
   state        shop.audit.state, compacted
   order        latest: by `/customer` of the value, versions in `/v` of the value, conflicting values are dead-lettered
   ids          change in a failover that changes offsets; set `identity.operation-id`, or else `default-id = \"content\"`

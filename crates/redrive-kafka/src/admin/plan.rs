@@ -93,7 +93,7 @@ pub struct TopicPlan {
     leeway: BTreeMap<String, Leeway>,
 }
 
-/// A setting of one of redrive's own topics that is too low. The pipeline runs meanwhile.
+/// A setting of one of redrive's own topics that is too low.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Raise {
     pub topic: String,
@@ -101,6 +101,9 @@ pub struct Raise {
     pub from: i64,
     /// -1 is an unlimited retention.
     pub to: i64,
+    /// Whether workers refuse to start until it is raised.
+    #[serde(skip)]
+    pub is_required: bool,
 }
 
 impl Raise {
@@ -111,6 +114,7 @@ impl Raise {
         } = self;
         let need = match *setting {
             MAX_MESSAGE_BYTES => "the largest records need",
+            RETENTION_MS if self.is_required => "the topology needs",
             RETENTION_MS => "to outlast a long stop, waiting records and open cases need",
             _ => "to be as durable as in the source, records need",
         };
@@ -412,12 +416,13 @@ impl TopicPlan {
 
     /// Returns whether every pending step only adds partitions to redrive's own topics.
     pub(super) fn only_grows(&self) -> bool {
-        self.open().all(|step| {
+        let grows = |step: &PlannedChange| {
             matches!(
                 step.change,
                 TopicAction::Grow { .. } | TopicAction::Hold { .. }
             )
-        })
+        };
+        self.open().all(grows) && !self.raises.iter().any(|raise| raise.is_required)
     }
 
     /// Returns whether a step is refused because of a missing ACL.

@@ -74,7 +74,19 @@ fn validate_raise(brokers: &Brokers, plan: &mut TopicPlan, raise: Raise) -> Resu
         setting,
         from,
         to,
+        is_required,
     } = &raise;
+    if *is_required {
+        let problem = Problem {
+            text: format!(
+                "{}, and the brokers refuse the change: {refusal}",
+                raise.shortfall()
+            ),
+            hint: Some(format!("change `{setting}` of the topic")),
+        };
+        plan.replace(topic, &TopicAction::Refuse(vec![problem]));
+        return Ok(());
+    }
     if *setting != MAX_MESSAGE_BYTES {
         let text = format!(
             "{}; the topic's owner can change that: {refusal}",

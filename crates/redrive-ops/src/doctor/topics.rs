@@ -42,7 +42,12 @@ pub(super) fn findings(topology: &Topology, plan: &TopicPlan) -> Vec<Finding> {
     }
     let mut warnings = ByText::default();
     for raise in plan.raises() {
-        warnings.add(
+        let list = if raise.is_required {
+            &mut failures
+        } else {
+            &mut warnings
+        };
+        list.add(
             format!("{}\nhint: {APPLY}", raise.shortfall()),
             &raise.topic,
         );

@@ -87,8 +87,27 @@ pub(super) fn raise(
         setting: MAX_MESSAGE_BYTES,
         from: from.try_into().ok()?,
         to: to.try_into().ok()?,
+        is_required: false,
     };
     (from < to).then_some(raise)
+}
+
+/// The change of a topic whose only problem is that its retention is too short.
+pub(super) fn least_retention(
+    topic: &TopicName,
+    spec: &OwnSpec,
+    config: &BTreeMap<String, String>,
+) -> Option<Raise> {
+    let needed = needed_retention(spec)?;
+    let found = number(config, RETENTION_MS).filter(|millis| (0..needed).contains(millis))?;
+    let raise = Raise {
+        topic: topic.to_string(),
+        setting: RETENTION_MS,
+        from: found.try_into().ok()?,
+        to: needed.try_into().ok()?,
+        is_required: true,
+    };
+    (problems(spec, config).len() == 1).then_some(raise)
 }
 
 /// Returns a warning if `topics.config` leaves a topic with a lower size limit than its source.
@@ -197,12 +216,10 @@ fn problems(spec: &OwnSpec, config: &BTreeMap<String, String>) -> Vec<Problem> {
         }
         Cleanup::Delete(_) | Cleanup::Compact | Cleanup::CompactDelete(_) => {}
     }
-    if let Some(default) = spec.default_retention_ms() {
+    if let Some(needed) = needed_retention(spec) {
         // -1 means no limit.
         let is_below =
             |name, least| number(config, name).is_none_or(|millis| (0..least).contains(&millis));
-        let overridden = spec.overridden_limit(RETENTION_MS);
-        let needed = overridden.unwrap_or(default).min(default);
         if is_below(RETENTION_MS, needed) {
             must(
                 RETENTION_MS,
@@ -229,6 +246,15 @@ fn problems(spec: &OwnSpec, config: &BTreeMap<String, String>) -> Vec<Problem> {
         must(TIMESTAMP_TYPE, &format!("`{stamps}`"), why);
     }
     problems
+}
+
+fn needed_retention(spec: &OwnSpec) -> Option<i128> {
+    let default = spec.default_retention_ms()?;
+    Some(
+        spec.overridden_limit(RETENTION_MS)
+            .unwrap_or(default)
+            .min(default),
+    )
 }
 
 fn number(config: &BTreeMap<String, String>, name: &str) -> Option<i128> {

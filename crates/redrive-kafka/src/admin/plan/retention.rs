@@ -68,6 +68,7 @@ impl TrimmedTopic {
             setting: RETENTION_MS,
             from: actual.setting(),
             to: lifetime.setting(),
+            is_required: false,
         })
     }
 }

@@ -6,11 +6,11 @@ use crate::admin::TopicDescriptions;
 use crate::admin::own_topic::{MIN_ISR, OwnSpec, RETENTION_MS};
 use crate::admin::plan::retention::{self, Lifetime};
 use crate::admin::plan::{
-    NewTopicSpec, Raise, SettingWarning, TopicAction, TopicDescription, TopicPlan, input,
+    NewTopicSpec, Raise, SettingWarning, TopicAction, TopicDescription, TopicPlan, existing, input,
 };
 use crate::admin::topic_spec::{self, TopicKind};
 use crate::drained::Drained;
-use redrive_topology::model::{Inherited, Pipeline, Topology};
+use redrive_topology::model::{Cleanup, Inherited, Pipeline, Topology};
 
 /// The settings of a broker. Empty if the principal may not read them.
 pub(crate) type BrokerSettings = BTreeMap<String, String>;
@@ -22,8 +22,32 @@ struct Durability {
     min_isr: u16,
 }
 
-/// Adds to `plan` what the topology leaves to the sources.
-pub(crate) fn follow_sources(
+/// Plans what the topology requires, and what it leaves to the sources.
+pub(crate) fn plan(
+    topology: &Topology,
+    drained: &Drained,
+    found: &TopicDescriptions,
+    broker: &BrokerSettings,
+) -> TopicPlan {
+    // The rest is planned as if these raises were applied, so they come first.
+    let mut found = found.clone();
+    let mut required = Vec::new();
+    for wanted in topic_spec::topics(topology, drained) {
+        if let TopicKind::Own(spec) = &wanted.kind
+            && let Some(TopicDescription::Present { config, .. }) = found.get_mut(&wanted.topic)
+            && let Some(raise) = existing::least_retention(&wanted.topic, spec, config)
+        {
+            config.insert(RETENTION_MS.to_owned(), raise.to.to_string());
+            required.push(raise);
+        }
+    }
+    let mut plan = TopicPlan::of(topology, drained, &found);
+    plan.raises.extend(required);
+    follow_sources(&mut plan, topology, drained, &found, broker);
+    plan
+}
+
+fn follow_sources(
     plan: &mut TopicPlan,
     topology: &Topology,
     drained: &Drained,
@@ -54,6 +78,7 @@ pub(crate) fn follow_sources(
     }
     for pipeline in &topology.pipelines {
         retain(plan, pipeline, drained, found, broker);
+        check_hard_limits(plan, pipeline, found);
     }
 }
 
@@ -121,6 +146,7 @@ fn compare(
             setting: MIN_ISR,
             from: here.min_isr.into(),
             to: min_isr.into(),
+            is_required: false,
         });
     }
     if inherited.replication && here.replicas < source.replicas {
@@ -175,6 +201,33 @@ fn retain(
                 raise.shortfall()
             );
             plan.add_warning(name, text);
+        }
+    }
+}
+
+/// A topic can have got its unlimited retention before the topology set a limit. Lowering that deletes
+/// records, so it is left to an operator.
+fn check_hard_limits(plan: &mut TopicPlan, pipeline: &Pipeline, found: &TopicDescriptions) {
+    let mut limited = Vec::new();
+    if !pipeline.topics.inherited.retention {
+        let tiers = pipeline.tiers.iter().map(|tier| (&tier.topic, "tiers"));
+        limited.extend(tiers.chain([(&pipeline.replay, "replay")]));
+    }
+    if pipeline.policy.dead_letters.open_cases_expire {
+        limited.extend([(&pipeline.dead_letter, "dlq"), (&pipeline.cases, "cases")]);
+    }
+    for (topic, role) in limited {
+        if let Cleanup::Delete(limit) | Cleanup::CompactDelete(limit) = topic.cleanup
+            && found.get(&topic.name).and_then(Lifetime::of) == Some(Lifetime::Unlimited)
+            && !pipeline.topics.config.of(role).contains_key(RETENTION_MS)
+        {
+            let text = format!(
+                "`{RETENTION_MS}` is -1, so the topology's limit is not enforced and the topic grows; \
+                 set it to {} with `kafka-configs.sh`",
+                limit.as_millis()
+            );
+            plan.add_warning(topic.name.as_str(), text);
+            plan.risks.extend(plan.warnings.last().cloned());
         }
     }
 }

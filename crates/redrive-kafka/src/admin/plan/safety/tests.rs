@@ -31,10 +31,7 @@ fn planned(keys: &str, found: &TopicDescriptions, broker: Settings<'_>) -> Topic
          retry.tiers = ['5s']\nhandler.passthrough = {{}}\n{keys}"
     );
     let topology = Topology::compile(&text, "f", &Process).unwrap();
-    let drained = Drained::default();
-    let mut plan = TopicPlan::of(&topology, &drained, found);
-    follow_sources(&mut plan, &topology, &drained, found, &settings(broker));
-    plan
+    plan(&topology, &Drained::default(), found, &settings(broker))
 }
 
 fn created(mut plan: TopicPlan, topic: &str) -> NewTopicSpec {
@@ -159,4 +156,25 @@ fn an_input_topic_follows_a_limited_source_even_without_trimming() {
         let plan = planned(&format!("sources = ['orders']\n{key}"), &month, &[]);
         assert_eq!(created(plan, "shop.p.input").config[RETENTION_MS], millis);
     }
+}
+
+#[test]
+fn a_retention_below_that_of_the_topology_is_raised_before_workers_start() {
+    let found = deployed(&format!("{SOURCE}\ndead-letter.retention = '1m'"), 3);
+    let plan = planned(SOURCE, &found, &[]);
+    assert_eq!(raised(&plan, DLQ, RETENTION_MS), Some(1_209_600_000));
+    assert_eq!(plan.verdict(), PlanVerdict::Changes);
+    assert!(!plan.only_grows());
+}
+
+#[test]
+fn a_limit_that_an_unlimited_topic_does_not_enforce_is_reported() {
+    let found = deployed(&format!("{SOURCE}\ntopics.config.'retention.ms' = -1"), 3);
+    let plan = planned(
+        &format!("{SOURCE}\ndead-letter.retention = '1m'"),
+        &found,
+        &[],
+    );
+    let mut risks = plan.risks().iter();
+    assert!(risks.any(|risk| risk.topic == DLQ && risk.text.contains("set it to 60000")));
 }
