@@ -27,6 +27,7 @@ use crate::topology::TopologyBuilder;
 
 mod commands;
 mod listings;
+mod remarks;
 mod routes;
 mod shop;
 

@@ -19,10 +19,12 @@ use crate::text::invisible::without_bom;
 
 mod batch;
 mod edit;
+mod note;
 mod view;
 
 pub use batch::BatchRedactor;
 pub use edit::{RestoredValue, UnknownStars};
+pub use note::NoteRedactor;
 pub use view::{BytesView, Redacted};
 
 /// The control headers that may contain record data. The others hold only numbers and redrive's own
@@ -85,7 +87,7 @@ pub struct Redactor {
     secrets: Secrets,
     /// Tokens that were sent with the record. They are masked at every level.
     credentials: Secrets,
-    /// The value is not at hand, or cannot be decoded. Its masked fields are unknown, and the key,
+    /// The value is not at hand, or cannot be decoded or parsed. Its masked fields are unknown, and the key,
     /// the ids or the tenant may repeat them.
     is_blind: bool,
     hides_key: bool,
@@ -256,6 +258,21 @@ impl Redactor {
         Redacted(self.credentials.scrub_cut(text))
     }
 
+    /// What an operator has written about the record.
+    pub fn note(&self, text: &str) -> Redacted {
+        if self.is_blind {
+            Redacted::masked()
+        } else {
+            self.detail(text)
+        }
+    }
+
+    /// The ticket of an action on the record. Only a whole secret is masked, because tickets are
+    /// numbers that may resemble a part of one.
+    pub fn ticket(&self, text: &str) -> Redacted {
+        self.scrubbed_text(text)
+    }
+
     /// One of redrive's own messages, which has `key` with escapes and in backticks.
     pub fn quoting_key(&self, message: &str, key: &[u8]) -> Redacted {
         let key = key.escape_ascii().to_string();
@@ -393,7 +410,10 @@ impl Redactor {
             mask.clone()
         };
         let key = if mask.is_empty() { None } else { key };
-        let is_object = |key: &&[u8]| key.trim_ascii_start().starts_with(b"{") && is_json(key);
+        let is_object = |key: &&[u8]| {
+            key.trim_ascii_start().starts_with(b"{") && is_json(key)
+                || key.contains(&b'{') && mask.is_named_in(key)
+        };
         // A key with fields can have columns that the value lacks.
         let key_fields = decoded.key.or(key.filter(is_object));
         // A tombstone has no value that shows whether its key is a masked field.
@@ -407,7 +427,7 @@ impl Redactor {
             .secrets(decoded.value.or(value), headers)
             .merged(mask.secrets(key_fields, &[]))
             .merged(secret_key.map(Secrets::of_text).unwrap_or_default());
-        let is_blind = decoded.has_failed && !mask.is_empty();
+        let is_blind = decoded.has_failed && !mask.is_empty() || secrets.is_incomplete();
         Self {
             hides_key: is_blind
                 || bare_key.is_some()

@@ -16,7 +16,7 @@ use self::mirrored::{Mirrored, written_at};
 use self::snapshot::{Progress, Snapshot};
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::details::TimelineEntry;
+use crate::dlq::details::{StepWriter, TimelineEntry};
 use crate::dlq::filter::parse_key;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::CaseReader;
@@ -35,7 +35,7 @@ use redrive_core::record::headers::{input, job, name};
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::unique_id;
 use redrive_core::record::{HeaderName, Record};
-use redrive_core::redact::{Redacted, Redaction};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 use redrive_core::state::deferred::{DeferredEntry, read_body};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
@@ -486,13 +486,15 @@ impl Search<'_> {
             seen.insert((step.id.clone(), step.case.version, step.case.opened))
         });
         let steps = steps.iter().map(|(_, step)| step);
-        for (step, entry) in steps.clone().zip(reader.timeline(steps)?) {
+        let writer = StepWriter::new(self.client, steps.clone())?;
+        let unknown = self.client.redactor();
+        for step in steps {
             for (id, evidence) in &mut self.found {
                 let is_own = match &self.mirrored {
                     Some(mirrored) => mirrored.assign_step(id, evidence, step),
                     None => id.is_named_in(step),
                 };
-                evidence.add_step(is_own, step, &entry);
+                evidence.add_step(is_own, step, &writer, &unknown);
             }
         }
         Ok(())
@@ -601,7 +603,12 @@ impl Search<'_> {
         change: impl FnOnce(&mut Evidence),
     ) {
         let reader = RecordReader::new(self.client);
+        let has_mask = !self.client.pipeline.policy.dead_letters.mask.is_empty();
         self.add(id, |evidence| {
+            // A dead letter may only refer to the value that another copy has.
+            if has_mask && evidence.redactor.as_ref().is_none_or(Redactor::hides_names) {
+                evidence.redactor = Some(reader.redactor(letter, Redaction::Hidden));
+            }
             if evidence.tenant.is_none() {
                 evidence.tenant = reader.shown_tenant(letter, Redaction::Hidden);
             }

@@ -12,6 +12,7 @@ use crate::text::invisible::without_bom;
 mod credentials;
 mod fields;
 mod forms;
+mod malformed;
 
 /// The replacement for a masked field.
 pub const MASKED: &str = "***";
@@ -22,6 +23,10 @@ const HARMLESS: usize = 2;
 
 /// A shorter name, such as `737`, can equal a masked field by chance.
 const SHORTEST_OVERLAP: usize = 4;
+
+/// A secret of this length is also found in another letter case. A shorter one, such as `Failed`,
+/// is often an ordinary word.
+const SHORTEST_IN_ANY_CASE: usize = 8;
 
 /// Which fields are masked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,6 +45,8 @@ pub struct Secrets {
     /// Set if the value may have masked fields: the raw value, and the value without those fields
     /// (`None` if it is not JSON).
     written: Option<(String, Option<String>)>,
+    /// The value may have masked fields that cannot be located, as in malformed JSON.
+    is_incomplete: bool,
 }
 
 impl Mask {
@@ -85,11 +92,25 @@ impl Mask {
             fields::visit(self, &mut json.clone(), &mut |_| found = true);
             return found;
         }
-        let mut names = self
+        self.is_named_in(value)
+    }
+
+    /// Whether the name of a masked field occurs anywhere in `text`.
+    pub(crate) fn is_named_in(&self, text: &[u8]) -> bool {
+        self.names().any(|name| fields::occurs_in(name, text))
+    }
+
+    /// The last name in each entry.
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let of_pointers = self.pointers.iter().filter_map(|pointer| {
+            let mut names = pointer.steps().iter().map(|step| &*step.name);
+            names.rfind(|step| fields::is_name(step))
+        });
+        let of_headers = self
             .headers
             .iter()
             .filter_map(|name| fields::steps(name.as_str()).rfind(|step| fields::is_name(step)));
-        names.any(|name| fields::occurs_in(name, value))
+        of_pointers.chain(of_headers)
     }
 
     /// Collects the contents of a record's masked fields.
@@ -105,9 +126,17 @@ impl Mask {
             .collect();
         let mut json = value.and_then(parsed);
         let value = value.filter(|value| self.applies_to(value, json.as_ref()));
-        if let Some(json) = &mut json {
-            fields::visit(self, json, &mut |field| leaves(&field.take(), &mut texts));
+        let is_incomplete = if let Some(json) = &mut json {
+            let is_exact =
+                fields::visit(self, json, &mut |field| leaves(&field.take(), &mut texts));
             texts.extend(forms::raw(value.unwrap_or_default(), &texts));
+            !is_exact
+        } else {
+            value.is_some()
+        };
+        if is_incomplete {
+            let text = String::from_utf8_lossy(value.unwrap_or_default());
+            texts.extend(malformed::values_of(&Vec::from_iter(self.names()), &text));
         }
         texts.extend(
             texts
@@ -125,6 +154,7 @@ impl Mask {
                     json.map(|json| json.to_string()),
                 )
             }),
+            is_incomplete,
         }
     }
 
@@ -158,8 +188,13 @@ impl Secrets {
         texts.push(text);
         Self {
             texts: longest_first(texts),
-            written: None,
+            ..Self::default()
         }
+    }
+
+    /// Whether the record may have further masked contents, which are unknown.
+    pub(crate) const fn is_incomplete(&self) -> bool {
+        self.is_incomplete
     }
 
     /// Whether `name` is a secret, has one among its words, or is among the words of one.
@@ -175,6 +210,7 @@ impl Secrets {
         Self {
             texts: longest_first([self.texts, other.texts].concat()),
             written: self.written.or(other.written),
+            is_incomplete: self.is_incomplete || other.is_incomplete,
         }
     }
 
@@ -187,6 +223,7 @@ impl Secrets {
         Self {
             texts: longest_first(self.texts.iter().chain(quoted).cloned().collect()),
             written: self.written.clone(),
+            is_incomplete: self.is_incomplete,
         }
     }
 
@@ -239,7 +276,7 @@ impl Secrets {
         bytes.utf8_chunks().any(|chunk| {
             self.texts
                 .iter()
-                .any(|secret| chunk.valid().contains(secret))
+                .any(|secret| contains(chunk.valid(), secret))
         })
     }
 
@@ -256,7 +293,7 @@ impl Secrets {
             match self
                 .texts
                 .iter()
-                .find(|secret| rest.starts_with(secret.as_str()) || is_cut(secret, rest))
+                .find(|secret| starts_with(rest, secret) || is_cut(secret, rest))
             {
                 Some(secret) => {
                     shown.push_str(if at < hidden_to { "" } else { MASKED });
@@ -288,9 +325,27 @@ impl Secrets {
     }
 }
 
+fn contains(text: &str, secret: &str) -> bool {
+    if secret.len() < SHORTEST_IN_ANY_CASE {
+        text.contains(secret)
+    } else {
+        text.to_ascii_lowercase()
+            .contains(&secret.to_ascii_lowercase())
+    }
+}
+
+fn starts_with(text: &str, secret: &str) -> bool {
+    if secret.len() < SHORTEST_IN_ANY_CASE {
+        text.starts_with(secret)
+    } else {
+        text.get(..secret.len())
+            .is_some_and(|start| start.eq_ignore_ascii_case(secret))
+    }
+}
+
 fn quotes(text: &str, secret: &str) -> bool {
     let prefixes = (HARMLESS + 1..secret.len()).filter_map(|end| secret.get(..end));
-    text.contains(secret)
+    contains(text, secret)
         || prefixes
             .take_while(|prefix| prefix.len() <= text.len())
             .any(|prefix| text.ends_with(prefix))
@@ -339,7 +394,8 @@ fn is_part_of(word: &str, compact_secrets: &[String]) -> bool {
 /// The parser rejects nesting deeper than 128 levels. A byte order mark is ignored, as it is when a
 /// value is sent in a batch.
 fn parsed(value: &[u8]) -> Option<Value> {
-    serde_json::from_slice(without_bom(value)).ok()
+    let json = serde_json::from_slice(without_bom(value)).ok();
+    json.filter(|json| !malformed::repeats_a_name(value, json))
 }
 
 fn leaves(json: &Value, texts: &mut Vec<String>) {

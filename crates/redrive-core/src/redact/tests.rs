@@ -178,3 +178,85 @@ fn stars_with_an_uncertain_original_are_refused_with_their_position() {
         assert!(error.contains(&format!("`***`{position}")), "{error}");
     }
 }
+
+/// A viewer's and an operator's redactor, for a mask by path and by name.
+fn redactors(key: &[u8], value: &[u8]) -> Vec<Redactor> {
+    let by_path = Mask {
+        pointers: vec!["/customer/email".parse().unwrap()],
+        headers: Vec::new(),
+    };
+    let stored = (Some(key), Some(value));
+    let of = |mask: &Mask| {
+        [Redaction::Hidden, Redaction::Masked]
+            .map(|level| Redactor::of_parts(stored, &[], DecodedParts::default(), mask, level))
+    };
+    [by_path, mask()].iter().flat_map(of).collect()
+}
+
+#[test]
+fn no_part_of_a_record_repeats_a_masked_field_that_cannot_be_located() {
+    let valid = r#"{"customer":{"email":"@"}}"#.replace('@', ADDRESS);
+    let texts = [
+        r#"{"customer":{"email":"@",}}"#,
+        r#"{"customer":{"email":["@"],"n":NaN"#,
+        r#"{'customer': {'email': '@'}}"#,
+        r#"{"customer":{"email":"@"},"customer":{}}"#,
+        r#"{"customer":"{\"email\":[\"@\",]}"}"#,
+        "<customer><email>@</email></customer>",
+    ];
+    let values = texts.map(|text| text.replace('@', ADDRESS).into_bytes());
+    let utf16 = valid.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let address = ADDRESS.as_bytes();
+    for value in values.into_iter().chain([utf16]) {
+        for redactor in redactors(address, &value) {
+            let parts = [
+                redactor.key(address),
+                redactor.header(&HeaderName::new("from"), address),
+                redactor.header(&name::EVENT_ID, address),
+                redactor.value(&value),
+            ];
+            let texts = [redactor.id(ADDRESS), redactor.note(ADDRESS)];
+            let shown = format!("{parts:?} {texts:?}");
+            assert!(!shown.contains("ada"), "{shown}");
+            assert!(!parts.iter().any(BytesView::is_whole), "{shown}");
+        }
+    }
+}
+
+#[test]
+fn a_field_of_malformed_json_is_masked_in_errors_and_known_as_a_tenant() {
+    for redactor in redactors(b"k", br#"{"customer": {"email": "jo@ab.de", "n": 1,}}"#) {
+        assert_eq!(redactor.detail("no jo@ab.de").as_str(), "no ***");
+        assert!(redactor.is_revealed_by(b"jo@ab.de"));
+    }
+}
+
+#[test]
+fn a_malformed_key_or_another_letter_case_does_not_reveal_a_masked_field() {
+    for (key, value) in [
+        (r#"{"email":"ada@shop.example",}"#, "{}"),
+        ("Struct{email=ada@shop.example}", "{}"),
+        (ADDRESS, r#"{"customer":{"email":"Ada@Shop.Example"}}"#),
+    ] {
+        for redactor in redactors(key.as_bytes(), value.as_bytes()) {
+            assert!(!redactor.key(key.as_bytes()).is_whole(), "{key}");
+        }
+    }
+}
+
+#[test]
+fn a_remark_in_brackets_or_a_key_with_braces_hides_nothing() {
+    let value = r#"{"remark":"[late] email sent","at":"12:00 \":"}"#;
+    let key = "{user7}:cart";
+    assert!(redactor(key, Some(value)).key(key.as_bytes()).is_whole());
+}
+
+#[test]
+fn a_note_loses_the_masked_fields_of_all_its_records() {
+    let mut note = NoteRedactor::new("ada@longdomain.example is BOB@longdomain.example, sum 12");
+    for name in ["ada", "bob", "eve"] {
+        let value = format!(r#"{{"email":"{name}@longdomain.example","sum":12}}"#);
+        note.add(redactor("k", Some(&value)));
+    }
+    assert_eq!(note.finish().as_str(), "*** is ***, sum 12");
+}

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::remarks::{self, Remarks};
 use crate::client::PipelineClient;
 use crate::error::DlqError;
 use crate::ranges;
+use redrive_core::operator::control::Command;
 use redrive_core::redact::Redactor;
 use redrive_core::time::Timestamp;
 
@@ -56,7 +58,7 @@ pub(crate) fn newest(
     redactor: &Redactor,
 ) -> Result<Vec<AuditEntry>, DlqError> {
     let all = client.logs.ranges(&client.topology.audit.name)?;
-    let mut entries = Vec::new();
+    let mut entries = Vec::<StoredEntry>::new();
     let mut seen = BTreeSet::new();
     for mut range in ranges::since(&client.logs, all, since)? {
         while range.from < range.to && entries.len() < limit {
@@ -76,19 +78,34 @@ pub(crate) fn newest(
                     .shared_request()
                     .is_none_or(|request| seen.insert(request))
             });
-            entries.extend(stored.into_iter().map(|entry| entry.shown(redactor)));
+            entries.extend(stored);
         }
     }
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.at));
     entries.truncate(limit);
-    Ok(entries)
+    let mut typed = Vec::from_iter(entries.iter().map(StoredEntry::remarks));
+    remarks::mask(client, &mut typed)?;
+    let shown = |(entry, remarks): (StoredEntry, _)| entry.shown(remarks, redactor);
+    Ok(entries.into_iter().zip(typed).map(shown).collect())
 }
 
 impl StoredEntry {
-    /// The verb, and the words after it.
+    /// The verb, and the words after it up to a note.
     fn action(&self) -> (&str, &str) {
-        let what = self.what.as_deref().unwrap_or_default();
+        let (what, _) = Command::split_note(self.what.as_deref().unwrap_or_default());
         what.split_once(' ').unwrap_or((what, ""))
+    }
+
+    fn remarks(&self) -> Remarks {
+        let (what, note) = Command::split_note(self.what.as_deref().unwrap_or_default());
+        let words = what
+            .split(' ')
+            .chain(self.filter.iter().map(String::as_str));
+        Remarks {
+            cases: words.filter_map(|word| word.parse().ok()).collect(),
+            note: note.map(str::to_owned),
+            ticket: self.ticket.clone(),
+        }
     }
 
     /// What the records of all tasks have in common, so that one pause is one entry.
@@ -100,7 +117,7 @@ impl StoredEntry {
         Some((at, self.by.clone(), self.what.clone(), self.result.clone()))
     }
 
-    fn shown(self, redactor: &Redactor) -> AuditEntry {
+    fn shown(self, remarks: Remarks, redactor: &Redactor) -> AuditEntry {
         let (action, rest) = self.action();
         let own = match (action, rest.split_once(" at ").zip(self.partition)) {
             // Tenants and order keys are in backticks.
@@ -108,7 +125,11 @@ impl StoredEntry {
             ("expedite" | "cancel", Some(((lane, offset), task))) => {
                 format!("{lane}/{task}/{offset}")
             }
-            _ => rest.to_owned(),
+            _ => [rest]
+                .into_iter()
+                .chain(remarks.note.as_deref())
+                .collect::<Vec<_>>()
+                .join(": "),
         };
         let argument = |word: &String| {
             let condition = word
@@ -124,7 +145,7 @@ impl StoredEntry {
             subject: words.join(" "),
             at: self.at,
             by: self.by,
-            ticket: self.ticket,
+            ticket: remarks.ticket,
             result: self.result,
         }
     }
@@ -166,8 +187,9 @@ mod tests {
             });
             let shown = [false, true].map(|is_masked| {
                 let entry = StoredEntry::deserialize(&stored).unwrap();
+                let remarks = entry.remarks();
                 entry
-                    .shown(&Redactor::for_names(is_masked, Redaction::Masked))
+                    .shown(remarks, &Redactor::for_names(is_masked, Redaction::Masked))
                     .subject
             });
             assert_eq!(shown, [plain, masked]);

@@ -10,6 +10,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::key_heads::{Head, KeyHeads};
+use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::plan::Replayer;
 use crate::dlq::select::{CaseReader, NamedCases, stopping};
 use crate::dlq::versions::Versions;
@@ -18,6 +19,7 @@ use crate::request::{BacklogFate, PrepareError, PreparedRequest};
 use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::operator::case::{Case, CaseId, Change, State};
 use redrive_core::operator::control::Command;
+use redrive_core::redact::{NoteRedactor, Redaction};
 
 /// Long enough to investigate a case, and expired by the next shift.
 pub const DEFAULT_LEASE: &str = "1h";
@@ -213,7 +215,16 @@ pub fn prepare_changes(
     };
     let mut requests = Vec::new();
     let mut named = NamedCases::default();
+    let mut note = match change {
+        Change::Close(_, note) if !policy.dead_letters.mask.is_empty() => {
+            Some(NoteRedactor::new(note))
+        }
+        Change::Close(..) | Change::Claim(_) | Change::Release | Change::Reopen => None,
+    };
     CaseReader::new(client).scan(&filter, |letter| {
+        if let Some(note) = &mut note {
+            note.add(RecordReader::new(client).redactor(&letter, Redaction::Masked));
+        }
         let task = letter.task;
         named.add(&filter, task, &letter.id);
         let missing = if counts {
@@ -256,10 +267,26 @@ pub fn prepare_changes(
         .iter()
         .filter(|prepared| prepared.is_maybe_overtaken && prepared.obstacle.is_none());
     client.read_warnings.maybe_overtaken.set(guessed.count());
+    if let Some(note) = note {
+        set_note(&mut requests, note.finish().as_str());
+    }
     if matches!(change, Change::Close(..)) {
         requests = add_backlogs(client, requests, *backlog)?;
     }
     Ok(apply_choice(*later_versions, requests, &versions, first)?)
+}
+
+/// Every case stores the note, and outlives the record whose masked fields the note may quote.
+fn set_note(requests: &mut [PreparedRequest], masked: &str) {
+    for request in requests {
+        if let Command::Case {
+            change: Change::Close(_, note),
+            ..
+        } = &mut request.command
+        {
+            masked.clone_into(note);
+        }
+    }
 }
 
 /// Completes the closes of the cases that have stopped keys. The stops are read after the cases, so

@@ -5,21 +5,23 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::key_heads::{self, Head, KeyHeads};
 use crate::dlq::record_reader::RecordReader;
-use crate::dlq::replay::job::JobStore;
+use crate::dlq::replay::job::{Job, JobStore};
 use crate::dlq::select::{CaseReader, FoundCase};
 use crate::dlq::versions::Versions;
 use crate::dlq::view::DeadLetterView;
 use crate::error::DlqError;
 use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, State, Step};
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::name;
 use redrive_core::record::history::{Entry, History};
 use redrive_core::record::position::Partition;
-use redrive_core::redact::{Redacted, Redaction};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 use redrive_core::state::Stop;
 use redrive_core::time::Timestamp;
 
@@ -128,7 +130,7 @@ impl CaseReader<'_> {
             "stopped its key"
         };
         let first = TimelineEntry::new(case.born, &id.origin, what);
-        let timeline = self.case_timeline(first, letter.as_ref(), &steps)?;
+        let timeline = self.case_timeline(first, letter.as_ref(), &steps, redaction)?;
         let is_guarded = self.client.pipeline.policy.order.is_guarded();
         let mut versions = if letter.is_some() && is_guarded {
             Versions::read(self.client)?
@@ -182,9 +184,17 @@ impl CaseReader<'_> {
         first: TimelineEntry,
         letter: Option<&DeadLetter>,
         steps: &[(Partition, Step)],
+        redaction: Redaction,
     ) -> Result<Vec<TimelineEntry>, DlqError> {
         let mut timeline = Vec::from_iter(letter.into_iter().flat_map(failures));
-        timeline.extend(self.timeline(steps.iter().map(|(_, step)| step))?);
+        let mask = &self.client.pipeline.policy.dead_letters.mask;
+        let redactor = match letter {
+            Some(letter) => RecordReader::new(self.client).redactor(letter, redaction),
+            None => Redactor::without_record(mask, redaction),
+        };
+        let steps = steps.iter().map(|(_, step)| step);
+        let writer = StepWriter::new(self.client, steps.clone())?;
+        timeline.extend(steps.map(|step| writer.entry(step, &redactor)));
         timeline.sort_by_key(|entry| entry.at);
         // The source timestamp is arbitrary, so that entry is not sorted.
         timeline.insert(0, first);
@@ -207,50 +217,72 @@ impl CaseReader<'_> {
         lines.sort_by_key(|line| std::cmp::Reverse(line.at));
         Ok(lines)
     }
+}
 
-    /// Converts case steps to timeline entries. Replay steps name the operator who started the
-    /// replay.
-    pub(crate) fn timeline<'s>(
-        &self,
-        steps: impl Iterator<Item = &'s Step> + Clone,
-    ) -> Result<Vec<TimelineEntry>, DlqError> {
-        let is_replayed = steps.clone().any(|step| step.case.replay().is_some());
-        let jobs = if is_replayed {
-            JobStore::new(self.client).jobs()?
+/// Converts case steps to timeline entries.
+pub(crate) struct StepWriter {
+    /// By id. A replay step names the operator who started the job.
+    jobs: BTreeMap<String, Job>,
+    wording: Wording,
+}
+
+impl StepWriter {
+    /// Reads the replay jobs if one of `steps` needs them.
+    pub(crate) fn new<'s>(
+        client: &PipelineClient,
+        mut steps: impl Iterator<Item = &'s Step>,
+    ) -> Result<Self, DlqError> {
+        let jobs = if steps.any(|step| step.case.replay().is_some()) {
+            JobStore::new(client).jobs()?
         } else {
             Vec::new()
         };
-        let jobs: BTreeMap<&str, _> = jobs.iter().map(|job| (job.id.as_str(), job)).collect();
-        let entry = |step: &Step| {
-            let CaseChangeInfo {
-                what,
-                by,
-                ticket,
-                note,
-            } = step.story();
-            let case = &step.case;
-            let job = case.replay().and_then(|id| jobs.get(id));
-            let by = by
-                .or(job.map(|job| job.by.clone()))
-                .map(|by| format!(" by {by}"))
-                .unwrap_or_default();
-            let ticket = ticket
-                .or(job.and_then(|job| job.ticket.clone()))
-                .map(|ticket| format!(" ({ticket})"))
-                .unwrap_or_default();
-            let replay = case.replay().map(|id| format!(" {id}")).unwrap_or_default();
-            let note = note.map(|note| format!(": {note}")).unwrap_or_default();
-            let state = self.client.wording().shown(case.state.as_str());
-            let closed = if case.state.is_closed() {
-                "closed as "
-            } else {
-                ""
-            };
-            let what = format!("{what}{replay}{by}{ticket} → {closed}{state}{note}");
-            TimelineEntry::new(case.changed, format!("case #{}", step.id.number), what)
-        };
-        Ok(steps.map(entry).collect())
+        let by_id = |job: Job| (job.id.clone(), job);
+        Ok(Self {
+            jobs: jobs.into_iter().map(by_id).collect(),
+            wording: client.wording(),
+        })
     }
+
+    /// `redactor` is that of the record of the case.
+    pub(crate) fn entry(&self, step: &Step, redactor: &Redactor) -> TimelineEntry {
+        let story = step.story();
+        let note = shown_note(&story, redactor);
+        let CaseChangeInfo {
+            what, by, ticket, ..
+        } = story;
+        let case = &step.case;
+        let job = case.replay().and_then(|id| self.jobs.get(id));
+        let by = by
+            .or(job.map(|job| job.by.clone()))
+            .map(|by| format!(" by {by}"))
+            .unwrap_or_default();
+        let ticket = ticket
+            .or(job.and_then(|job| job.ticket.clone()))
+            .map(|ticket| format!(" ({})", redactor.ticket(&ticket)))
+            .unwrap_or_default();
+        let replay = case.replay().map(|id| format!(" {id}")).unwrap_or_default();
+        let note = note.map(|note| format!(": {note}")).unwrap_or_default();
+        let state = self.wording.shown(case.state.as_str());
+        let closed = if case.state.is_closed() {
+            "closed as "
+        } else {
+            ""
+        };
+        let what = format!("{what}{replay}{by}{ticket} → {closed}{state}{note}");
+        TimelineEntry::new(case.changed, format!("case #{}", step.id.number), what)
+    }
+}
+
+/// The note of a step with the masks applied. It may be older than the mask. A worker's own notes
+/// have no author.
+pub(crate) fn shown_note(story: &CaseChangeInfo, redactor: &Redactor) -> Option<Redacted> {
+    let note = story.note.as_deref()?;
+    Some(if story.by.is_some() {
+        redactor.note(note)
+    } else {
+        redactor.detail(note)
+    })
 }
 
 /// The failures since the last replay, from the history header.

@@ -48,14 +48,18 @@ impl<'a> RecordReader<'a> {
     ) -> Option<Redacted> {
         let tenant = self.tenant(letter)?;
         let policy = &self.client.pipeline.policy;
-        let mask = &policy.dead_letters.mask;
+        Some(self.redactor(letter, redaction).tenant(&tenant, policy))
+    }
+
+    /// Decodes the record only if the pipeline has a mask.
+    pub(crate) fn redactor(&self, letter: &DeadLetter, redaction: Redaction) -> Redactor {
+        let mask = &self.client.pipeline.policy.dead_letters.mask;
         let rendered = &if mask.is_empty() {
             Rendered::default()
         } else {
             self.client.codec().render(&letter.record)
         };
-        let redactor = Redactor::new(&letter.record, rendered.into(), mask, redaction);
-        Some(redactor.tenant(&tenant, policy))
+        Redactor::new(&letter.record, rendered.into(), mask, redaction)
     }
 
     pub(crate) fn matches_apart_from_tenant(&self, filter: &Filter, letter: &DeadLetter) -> bool {

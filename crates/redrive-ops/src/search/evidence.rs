@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{TracedRecord, Verdict};
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::details::TimelineEntry;
+use crate::dlq::details::{StepWriter, TimelineEntry, shown_note};
 use crate::dlq::stored_origin::Fingerprint;
 use redrive_core::operator::case::{Case, CaseId, State, Step};
 use redrive_core::operator::wording::Wording;
@@ -15,7 +15,7 @@ use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::headers::{job, name};
 use redrive_core::record::position::{Origin, Partition};
 use redrive_core::record::replay::ReplayKind;
-use redrive_core::redact::Redacted;
+use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::retry::job::POLL_FAILED;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::waiting::WaitReason;
@@ -59,11 +59,19 @@ pub(super) enum Place {
     Stale,
 }
 
+#[derive(Debug)]
+struct Note {
+    shown: Redacted,
+    is_filtered: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     /// `None` if the source record is deleted or outside the searched range.
     pub(super) source: Option<SourceState>,
     pub(super) tenant: Option<Redacted>,
+    /// Set if the pipeline has a mask, and the search has found the record or a copy with its value.
+    pub(super) redactor: Option<Redactor>,
     /// The task of its copies.
     pub(super) task: Option<Partition>,
     /// Whether it, or a retry or replay of it, is deferred.
@@ -84,7 +92,7 @@ pub(super) struct Evidence {
     /// A worker has written its latest dead letter, but the cases topic has nothing about it.
     lacks_history: bool,
     /// The latest case, with the operator's or the replay's note.
-    case: Option<(CaseId, Case, Option<String>)>,
+    case: Option<(CaseId, Case, Option<Note>)>,
     /// The following are the timestamps of the last of each kind.
     copied: Option<Timestamp>,
     /// `pending expedite` and `cancel` replace a retry, which stays in its tier.
@@ -183,7 +191,10 @@ impl Evidence {
                 }
                 if let Some(ReplayKind::Cancel(message)) = kind {
                     self.has_unfinished_cancel |= !is_finished;
-                    message
+                    match &self.redactor {
+                        Some(redactor) => redactor.ticket(&message).into(),
+                        None => message,
+                    }
                 } else {
                     self.has_unfinished_replay |= !is_finished;
                     let kind = copy.text(&name::ERRAND).map(|kind| format!(": {kind}"));
@@ -221,13 +232,26 @@ impl Evidence {
         }
     }
 
-    /// Ignores a step that is neither known to be its own nor of its latest case.
-    pub(super) fn add_step(&mut self, is_own: bool, step: &Step, entry: &TimelineEntry) {
+    /// Ignores a step that is neither known to be its own nor of its latest case. `unknown` redacts it
+    /// if the record was not found.
+    pub(super) fn add_step(
+        &mut self,
+        is_own: bool,
+        step: &Step,
+        writer: &StepWriter,
+        unknown: &Redactor,
+    ) {
         let is_known = self.case.as_ref().is_some_and(|(own, ..)| *own == step.id);
         if is_known || is_own {
+            let redactor = self.redactor.as_ref().unwrap_or(unknown);
+            self.timeline.push(writer.entry(step, redactor));
+            let story = step.story();
+            let note = shown_note(&story, redactor).map(|shown| Note {
+                shown,
+                is_filtered: story.note.is_some_and(|note| note.contains(FILTERED_NOTE)),
+            });
             self.dead = self.dead.max(Some(step.case.opened));
-            self.lacks_history &= !self.set_case(&step.id, &step.case, step.story().note);
-            self.timeline.push(entry.clone());
+            self.lacks_history &= !self.set_case(&step.id, &step.case, note);
         }
     }
 
@@ -351,9 +375,7 @@ impl Evidence {
             };
         };
         let is_by_replay = case.replay().is_some();
-        let is_filtered = note
-            .as_ref()
-            .is_some_and(|note| note.contains(FILTERED_NOTE));
+        let is_filtered = note.as_ref().is_some_and(|note| note.is_filtered);
         match case.state {
             _ if self.lacks_history => Some(unknown(&format!(
                 "it became the dead letter {id}, whose history is lost"
@@ -374,7 +396,7 @@ impl Evidence {
             | State::WontFix
             | State::Cancelled
             | State::EvidenceLost => {
-                let note = note.as_ref().map(|note| format!(": {note}"));
+                let note = note.as_ref().map(|note| format!(": {}", note.shown));
                 let state = case.in_words(now);
                 let note = note.unwrap_or_default();
                 Some((Verdict::Dead, format!("dead letter {id}, {state}{note}")))
@@ -383,7 +405,7 @@ impl Evidence {
     }
 
     /// Returns whether this is the latest known state.
-    fn set_case(&mut self, id: &CaseId, case: &Case, note: Option<String>) -> bool {
+    fn set_case(&mut self, id: &CaseId, case: &Case, note: Option<Note>) -> bool {
         let known = self
             .case
             .as_ref()

@@ -149,6 +149,15 @@ impl Command {
         }
     }
 
+    /// Splits the result of [`Self::describe`] before the note of a close, which may quote a record.
+    pub fn split_note(description: &str) -> (&str, Option<&str>) {
+        match description.split_once(": ") {
+            // Tenants and order keys are in backticks, and may have a colon.
+            Some((command, note)) if !command.contains('`') => (command, Some(note)),
+            Some(_) | None => (description, None),
+        }
+    }
+
     /// The text for previews, logs and audit records, with the masks applied to its record data.
     pub fn describe(&self, policy: &Policy) -> String {
         let text = match self {

@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::Mask;
+use super::{Mask, malformed};
 
 /// The step that matches every member or item.
 const WILDCARD: &str = "*";
@@ -14,9 +14,14 @@ const WILDCARD: &str = "*";
 /// each level.
 pub(super) const DEEPEST_STRING: usize = 3;
 
-/// Calls `found` with every masked field.
-pub(super) fn visit(mask: &Mask, json: &mut Value, found: &mut dyn FnMut(&mut Value)) {
-    let mut search = Search { found, strings: 0 };
+/// Calls `found` with every masked field, or else with the string that holds it. Returns whether
+/// each field itself was found.
+pub(super) fn visit(mask: &Mask, json: &mut Value, found: &mut dyn FnMut(&mut Value)) -> bool {
+    let mut search = Search {
+        found,
+        strings: 0,
+        is_exact: true,
+    };
     for pointer in &mask.pointers {
         search.follow(
             json,
@@ -34,6 +39,7 @@ pub(super) fn visit(mask: &Mask, json: &mut Value, found: &mut dyn FnMut(&mut Va
             search.follow_everywhere(json, &steps);
         }
     }
+    search.is_exact
 }
 
 /// The steps of a name such as `items[*].card`.
@@ -60,13 +66,14 @@ pub(super) fn may_hold_json(text: &str) -> bool {
     text.trim_start().starts_with(['{', '['])
 }
 
-fn is_same_name(one: &str, other: &str) -> bool {
+pub(super) fn is_same_name(one: &str, other: &str) -> bool {
     letters(one.as_bytes()).eq(letters(other.as_bytes()))
 }
 
+/// Zero bytes are skipped, so that a name is also found in UTF-16.
 fn letters(text: &[u8]) -> impl Iterator<Item = u8> {
     text.iter()
-        .filter(|byte| !b"_-".contains(byte))
+        .filter(|byte| !b"_-\0".contains(byte))
         .map(u8::to_ascii_lowercase)
 }
 
@@ -75,6 +82,7 @@ struct Search<'a> {
     found: &'a mut dyn FnMut(&mut Value),
     /// How many strings enclose the current value.
     strings: usize,
+    is_exact: bool,
 }
 
 impl Search<'_> {
@@ -135,11 +143,13 @@ impl Search<'_> {
             // The field cannot be located in JSON that is truncated or has a bare `NaN`.
             let name = steps.iter().rfind(|step| is_name(step));
             if name.is_none_or(|name| occurs_in(name, text.as_bytes())) {
+                self.is_exact &= !malformed::has_members(text);
                 (self.found)(string);
             }
             return;
         };
         if self.strings == DEEPEST_STRING {
+            self.is_exact = false;
             return (self.found)(string);
         }
         let mut json = original.clone();
