@@ -57,6 +57,7 @@ mod response;
 mod resume;
 mod run;
 mod schema;
+mod sign_in;
 mod status;
 mod table;
 mod tenants;
@@ -101,6 +102,7 @@ enum CliCommand {
     /// pipeline's state needs attention, which a problem of one tenant or key does not change
     Status(status::StatusArgs),
     Page(page::PageArgs),
+    SignIn(sign_in::SignInArgs),
     /// Pause handler calls until the pipeline is resumed, even across restarts. Dry run without
     /// --yes
     Pause(pause::PauseArgs),
@@ -226,6 +228,7 @@ fn dispatch(file: Option<&Path>, command: &CliCommand) -> anyhow::Result<ExitCod
         CliCommand::Acls(args) => acls::run(args, &topology()?, out),
         CliCommand::Lag(args) => lag::run(args, &topology()?, flag, out),
         CliCommand::Page(args) => page::run(args, &topology()?),
+        CliCommand::SignIn(args) => sign_in::run(args, file, out),
         CliCommand::Status(args) => status::run(args, &topology()?, flag, out),
         CliCommand::Pause(args) => pause::run(args, &topology()?, flag, out),
         CliCommand::Resume(args) => resume::run(args, &topology()?, flag, out),

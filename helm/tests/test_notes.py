@@ -15,3 +15,8 @@ class Notes(unittest.TestCase):
         for enabled, target in (True, "deployment/shop-redrive-monitor"), (False, "shop-redrive-7"):
             notes = render.notes(values={"firstInstance": 7, "monitor": {"enabled": enabled}})
             self.assertEqual(set(re.findall(r"(?:exec|port-forward) (\S+)", notes)), {target})
+
+    def test_the_sign_in_command_is_shown_unless_a_login_is_configured(self) -> None:
+        for http, is_shown in ("", True), ("http.tokens-file = '/t'", False), ("http.oidc.audience = 'a'", False):
+            notes = render.notes(values={"topology": f"edition = 2\n{http}\n[pipeline.a]\nsource = 'a'"})
+            self.assertEqual("-- redrive sign-in" in notes, is_shown, http)

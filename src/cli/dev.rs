@@ -19,6 +19,7 @@ use crate::cli::pipeline_arg::PipelineArg;
 use crate::cli::try_record::topic;
 use crate::cli::{pipeline_of, print_stderr};
 use redrive_core::record::position::TopicName;
+use redrive_ops::http::operations::generated_token::GeneratedToken;
 use redrive_topology::environment::Process;
 use redrive_topology::local::{LocalAddresses, LocalTopology};
 use redrive_topology::model::{AdminListen, HandlerSpec, Pipeline, Topology};
@@ -189,8 +190,12 @@ fn reserve(port: u16) -> Result<TcpListener> {
 
 fn print_overview(topology: &Topology, topic: &TopicName, addresses: LocalAddresses, file: &Path) {
     // The admin port has everything that the other port shows.
-    let console = addresses.admin_listen.unwrap_or(addresses.listen);
-    print_stderr(format_args!("Console:           http://{console}/"));
+    let console = addresses.admin_listen.and_then(|address| {
+        // If there is no token, the process has logged why.
+        Some(GeneratedToken::fetch(address).ok()?.link(address))
+    });
+    let console = console.unwrap_or_else(|| format!("http://{}/", addresses.listen));
+    print_stderr(format_args!("Console:           {console}"));
     print_stderr(format_args!("Kafka broker:      {}", addresses.broker));
     if topology.schema_registry.is_some() {
         print_stderr(format_args!(

@@ -17,6 +17,7 @@ pub(super) const GROUPS: [(&str, &[Entry]); 4] = [
             ),
             ("lag", "Show due, waiting, stuck and at-risk records"),
             ("page", "Serve the web UI without running a worker"),
+            ("sign-in", "Print a link that signs you in to the web UI"),
             ("pause", "Pause the handler calls of a pipeline or a tenant"),
             ("resume", "End a pause, and close open circuit breakers"),
             (
@@ -110,10 +111,10 @@ mod tests {
     }
 
     #[test]
-    fn the_help_fits_in_40_lines_of_80_columns() {
+    fn the_help_fits_in_41_lines_of_80_columns() {
         let cli = Cli::command().mut_arg("file", |arg| arg.hide_env_values(true));
         let help = cli.term_width(80).render_help().to_string();
-        assert!(help.lines().count() <= 40, "{help}");
+        assert!(help.lines().count() <= 41, "{help}");
         assert!(help.lines().all(|line| line.len() <= 80), "{help}");
         assert!(help.contains("Incident commands:\n  status  "), "{help}");
     }

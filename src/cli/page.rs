@@ -52,6 +52,11 @@ pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
     ));
     if let Some(address) = front.admin_address() {
         print_stderr(format_args!("search and actions are at http://{address}/"));
+        if topology.http.tokens_file.is_none() && topology.http.oidc.is_none() {
+            print_stderr(format_args!(
+                "for a link that signs you in, run: redrive sign-in --admin-listen {address}"
+            ));
+        }
     }
     signals.forever().find(|signal| *signal != SIGHUP);
     Ok(ExitCode::SUCCESS)

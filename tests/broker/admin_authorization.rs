@@ -190,7 +190,7 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
         (
             Binary::fails(&with_http(&text, "admin-listen = '0.0.0.0:0'")),
             2,
-            "anybody could read",
+            "needs a configured login",
         ),
         (
             Binary::fails(&with_http(
@@ -217,7 +217,7 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
     }
     let (code, _, stderr) = redrive(&text, &["page", "--admin-listen", "0.0.0.0:0"]);
     assert!(
-        code == Some(2) && stderr.contains("anybody could read"),
+        code == Some(2) && stderr.contains("needs a configured login"),
         "{code:?}: {stderr}"
     );
 
@@ -227,24 +227,9 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
         probes.address(),
     );
     eventually("operations are served", || {
-        admin.responds_with("/session", 200, r#""role":"operator""#)
+        admin.responds_with("/session", 401, "redrive sign-in")
+            && probes.responds_with("/", 200, "")
     });
-    for path in ["/session", "/lag", "/events", "/api/v1/pipelines/p/jobs"] {
-        let (status, response) = exchange(
-            &admin,
-            &format!("GET {path}"),
-            "Host: rebound.example\r\n",
-            "",
-        );
-        assert!(
-            status == 403
-                && response["error"]
-                    .as_str()
-                    .unwrap()
-                    .contains("only this machine"),
-            "{path}: {response}"
-        );
-    }
     assert!(
         probes.responds_with("/session", 404, "") && admin.responds_with("/metrics", 404, ""),
         "the listeners serve different routes"
@@ -592,14 +577,18 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
     let mut browser = Browser::start();
     let (shop, _worker) = Shop::with(52);
     let probes = Probes::on_free_port();
-    let _page = Binary::page(
-        &with_http(&shop.without_admin, "admin-listen = '127.0.0.1:0'"),
-        probes.address(),
-    );
+    let admin = Probes::on_free_port();
+    let listen = format!("admin-listen = '{}'", admin.address());
+    let text = with_http(&shop.without_admin, &listen);
+    let _page = Binary::page(&text, probes.address());
     eventually("the lag page is served", || {
         probes.responds_with("/", 200, "")
     });
+    let (_, link, _) = redrive(&text, &["sign-in"]);
     let steps = [
+        ("open", link.trim()),
+        ("see", "localhost, operator"),
+        ("lack", link.trim().split_once("#token=").unwrap().1),
         ("open", &*format!("http://{}/", probes.address())),
         ("click", "Open the dead letter page"),
         ("click", "permanent"),

@@ -98,7 +98,7 @@ fn a_wrong_method_on_any_admin_route_gets_405_with_the_allowed_methods() {
             assert!(body.contains(r#""code":"method-not-allowed""#), "{body}");
         }
     }
-    assert_eq!(send(admin.address(), "PUT /api/v1/nothing").0, 404);
+    assert_eq!(send(admin.address(), "PUT /api/v1/nothing").0, 401);
 }
 
 #[test]

@@ -7,6 +7,7 @@
 )]
 
 mod admin;
+mod admin_login;
 mod check_handler;
 mod cli;
 mod docs;

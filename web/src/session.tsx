@@ -12,6 +12,9 @@ const ROLES: Schemas['Role'][] = ['viewer', 'operator', 'admin'];
 /** `this` on the admin port. On the port without a login: the address of the admin port, or `off`. */
 export const ADMIN_PORT = document.body.dataset.admin ?? 'off';
 
+/** Tells the other tabs of a sign-out. Their event streams would continue without the cookie. */
+const signOuts = new BroadcastChannel('redrive-sign-out');
+
 /** Null on the port without a login. */
 export const SessionContext = createContext<Schemas['Session'] | null>(null);
 
@@ -40,21 +43,40 @@ export function useLogin(): Login {
     // An OIDC session belongs to the proxy, so there is no cookie to sign out of.
     setSession({ ...next, tokens: next.tokens && !next.oidc });
   };
+  const signIn = (token: string): void => task.run(() => request('POST', { token: token.trim() }).then(enter));
   useLayoutEffect(() => {
     if (ADMIN_PORT !== 'this') return;
     addEventListener(SignedOut.TYPE, event => {
       if (event instanceof SignedOut && event.needs === 'proxy') setUsesOidc(true);
       setSession(null);
     });
+    signOuts.onmessage = () => location.reload();
+    const followLink = (): boolean => {
+      const token = takeTokenFromAddress();
+      if (token) signIn(token);
+      return token !== undefined;
+    };
+    // A link that is pasted into an open tab does not load the page again.
+    addEventListener('hashchange', followLink);
+    if (followLink()) return;
     task.run(() => request('GET').then(enter, error => {
       if (!hasCode(error, 'unauthenticated')) throw error;
     }));
   }, []);
-  const signIn = (token: string): void => task.run(() => request('POST', { token: token.trim() }).then(enter));
   return { session: session ?? null, needsToken: session === null && !usesOidc, needsProxy: session === null && usesOidc, task, signIn };
 }
 
-export const signOut = (): Promise<unknown> => request('DELETE').finally(() => location.reload());
+/** The token of a link from `redrive sign-in`. It is removed from the address, so that it is not shared or bookmarked. */
+function takeTokenFromAddress(): string | undefined {
+  const token = /^#token=(.+)$/.exec(location.hash)?.[1];
+  if (token) history.replaceState(null, '', location.pathname + location.search);
+  return token;
+}
+
+export const signOut = (): Promise<unknown> => request('DELETE').finally(() => {
+  signOuts.postMessage(null);
+  location.reload();
+});
 
 export function SignIn({ login: { needsToken, needsProxy, task, signIn } }: { login: Login }): VNode {
   return <section class="card part spaced" aria-label="Sign in">
@@ -62,7 +84,7 @@ export function SignIn({ login: { needsToken, needsProxy, task, signIn } }: { lo
     <TaskStatus task={task} />
     {needsProxy && <p>Your company sign-in is missing or has expired. <button onClick={() => location.reload()}>Sign in again</button></p>}
     {needsToken && <Form onSubmit={({ token = '' }) => signIn(token)}>
-      <p><Prose text="Enter your token from `http.tokens-file`. It is stored in a session cookie that scripts cannot read." /></p>
+      <p><Prose text="Enter your token from `http.tokens-file`. Without that file, open the link that `redrive sign-in` prints where the process runs. The token is stored in a session cookie that scripts cannot read." /></p>
       <div class="fields"><Field name="token" kind={['Token', '']} isSecret /><div><Button label="Sign in" task={task} isMain /></div></div>
     </Form>}
   </section>;

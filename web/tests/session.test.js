@@ -23,7 +23,7 @@ describe('a sign-in that ends', () => {
   const report = () => server.send(lag(busy({ at: Date.now() + 3_600_000 })));
   const test = (name, body) => it(name, async () => {
     [session, refuse] = [SIGNED_IN, null];
-    server = await serve((request, _, response) => refuse ? refuse(request, response) : request === 'GET session' ? [200, session] : [404, { error: 'no such route' }]);
+    server = await serve((request, sent, response) => refuse ? refuse(request, response, sent) : request === 'GET session' ? [200, session] : [404, { error: 'no such route' }]);
     report();
     try {
       await body();
@@ -82,6 +82,34 @@ describe('a sign-in that ends', () => {
     await open();
     expire(() => [401, { code: 'unauthenticated', error: 'the token is not known' }]);
     await says(page, /Enter your token/);
+  });
+
+  /** Admits the browser once it has posted this token, until it signs out. */
+  function requireToken(token) {
+    let isSignedIn = false;
+    refuse = (request, _, body) => {
+      if (request !== 'GET session') isSignedIn = body?.token === token;
+      return isSignedIn ? [200, { ...SIGNED_IN, tokens: true, oidc: false }] : [401, { code: 'unauthenticated', error: 'the token is not known' }];
+    };
+  }
+
+  test('signs in by a link, also in an open tab, and removes its token from the address', async () => {
+    requireToken('new');
+    await page.goto(`${server.url}#token=old`);
+    await says(page, /the token is not known.*redrive sign-in/is);
+    await page.goto(`${server.url}#token=new`);
+    await says(page, /● Live ada/);
+    assert.equal(page.url(), server.url);
+  });
+
+  test('signs out the other tabs too', async () => {
+    requireToken('new');
+    await page.goto(`${server.url}#token=new`);
+    await says(page, /● Live ada/);
+    const [other] = await Promise.all([page.waitForEvent('popup'), page.evaluate(() => void window.open(location.href))]);
+    await other.getByRole('button', { name: 'Sign out' }).click();
+    await says(page, /Enter your token/);
+    await other.close();
   });
 
   test('keeps the session while the server is unavailable', async () => {

@@ -1,7 +1,6 @@
 //! Verifies the tokens of an OpenID Connect issuer. What their claims permit is not decided here.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, Validation};
@@ -29,8 +28,6 @@ pub struct Verifier {
 #[derive(Debug)]
 pub struct Verified {
     claims: Map<String, Value>,
-    /// The time until it expires.
-    pub valid_for: Duration,
 }
 
 impl Verifier {
@@ -83,13 +80,7 @@ impl Verified {
         if verified.is_some_and(|flag| *flag == false || *flag == "false") {
             claims.remove("email");
         }
-        let expiry = claims.get("exp").and_then(Value::as_f64);
-        let expiry = Duration::try_from_secs_f64(expiry.unwrap_or_default()).unwrap_or_default();
-        let now = Duration::from_secs(jsonwebtoken::get_current_timestamp());
-        Self {
-            claims,
-            valid_for: expiry.saturating_sub(now),
-        }
+        Self { claims }
     }
 
     /// The strings in a claim. A name with dots that is not a claim itself selects a nested one.

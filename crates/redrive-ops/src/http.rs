@@ -103,12 +103,27 @@ pub fn listen(
 
 /// Serves on a thread with this name. Up to `threads` blocking threads run [`run_blocking`] work.
 fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io::Result<Listener> {
+    serve_with(name, address, threads, routes, |_| async {})
+}
+
+/// Like [`serve`]. `companion` gets the bound address, and its future runs until the listener stops.
+fn serve_with<F: Future<Output = ()> + Send + 'static>(
+    name: &str,
+    address: SocketAddr,
+    threads: usize,
+    routes: Router,
+    companion: impl FnOnce(SocketAddr) -> F,
+) -> io::Result<Listener> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(threads)
         .enable_all()
         .build()?;
     let listener = runtime.block_on(TcpListener::bind(address))?;
     let address = listener.local_addr()?;
+    {
+        let _entered = runtime.enter();
+        runtime.spawn(companion(address));
+    }
     let (stop, stopped) = oneshot::channel::<()>();
     let serve = move || {
         runtime.block_on(async {

@@ -42,7 +42,7 @@ fn admin_listen(http: &Section<'_>, listen: SocketAddr) -> AdminListen {
         && let Ok(resolved) = field.resolved()
     {
         let message = format!(
-            "`{}`: at {resolved} anybody could read and replay dead letters",
+            "`{}`: {resolved} is reachable from other machines, which needs a configured login",
             field.path
         );
         let hint = "set `tokens-file` or `oidc`, or listen on `127.0.0.1`";
@@ -77,7 +77,7 @@ table!(
     const TOKENS_FILE: Key<String> = key(
         "tokens-file",
         &TEXT,
-        "The path of the file with the tokens and roles for the admin API.",
+        "The path of the file with the tokens and roles for the admin API. Without it and `oidc`, each process [generates a token](admin-http.md#the-generated-token).",
     );
 
     const OIDC: Key<Oidc> = key(

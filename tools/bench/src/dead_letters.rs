@@ -55,11 +55,21 @@ pub(crate) fn found(stage: &Bench) -> Result<Table> {
     let mut command = stage.command(&["page"], &output, probes.address());
     command.env("ADMIN_LISTEN", admin.address());
     let mut page = Measured::start(command, probes, &stage.folder)?;
+    while admin.ask("/").is_none() {
+        page.sample()?;
+        thread::sleep(Duration::from_millis(100));
+    }
+    let sign_in = ["sign-in", "--token", "--admin-listen", admin.address()];
+    let token = stage.command(&sign_in, &output, "").output()?.stdout;
+    let headers = format!(
+        "Content-Type: application/json\r\nAuthorization: Bearer {}\r\n",
+        String::from_utf8(token)?.trim()
+    );
     let first_page = || {
         admin
             .call(
                 "POST /api/v1/pipelines/work/dead-letters/list",
-                "Content-Type: application/json\r\n",
+                &headers,
                 "{}",
             )
             .filter(|said| {

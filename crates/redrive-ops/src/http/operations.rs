@@ -14,6 +14,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -25,7 +26,7 @@ use utoipa::ToSchema;
 
 use crate::client::Clocks;
 use crate::http::console::{self, AdminPort};
-use crate::http::{Listener, report, serve};
+use crate::http::{Listener, report, serve_with};
 use crate::lag::Feed;
 use crate::lag::report::RecentFailure;
 use crate::lag::tenants::Tenants;
@@ -37,6 +38,7 @@ use redrive_topology::model::{AdminListen, Topology};
 mod api;
 mod auth;
 mod executor;
+pub mod generated_token;
 mod openapi;
 mod replays;
 pub(super) mod response;
@@ -45,11 +47,12 @@ pub(super) mod routes;
 mod stream;
 pub mod tokens;
 
-use auth::{Authenticator, Caller, OidcLogin};
+use auth::{Authenticator, Caller, OidcLogin, StaticTokens};
 use executor::{Executor, Target};
+use generated_token::GeneratedToken;
 use response::{ApiError, ApiResponse, ErrorCode};
 use routes::{MAX_BODY, PREFIX, Queue, Route};
-use tokens::{Role, Tokens, TokensError, TokensFile};
+use tokens::{Role, Tokens, TokensError, TokensFile, User};
 
 /// Limits how long a slow upload can hold memory.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,9 +72,9 @@ pub enum OpenError {
     /// The client for the OIDC issuer cannot be configured.
     #[error("`http.oidc`: {0}")]
     Oidc(String),
-    /// A non-loopback address requires tokens.
+    /// A non-loopback address requires a configured login.
     #[error(
-        "`http.admin-listen`: at `{0}` anybody could read and replay dead letters\nhint: set `tokens-file` or `oidc`, or listen on `127.0.0.1`"
+        "`http.admin-listen`: `{0}` is reachable from other machines, which needs a configured login\nhint: set `tokens-file` or `oidc`, or listen on `127.0.0.1`"
     )]
     NeedsTokens(SocketAddr),
     /// The address is in use or is not local.
@@ -95,7 +98,7 @@ struct OperationsInner {
 struct Session {
     name: String,
     role: Role,
-    /// Whether a tokens file is configured.
+    /// Whether the port accepts static tokens: those of the tokens file, or the generated one.
     tokens: bool,
     /// Whether the caller used an OIDC token.
     oidc: bool,
@@ -122,20 +125,39 @@ impl Operations {
         let (AdminListen::IfFree(address) | AdminListen::At(address)) = wanted else {
             return Ok(None);
         };
-        let tokens = topology
-            .http
-            .tokens_file
-            .as_deref()
-            .map(|path| TokensFile::open(path, clocks().mono))
-            .transpose()?;
         let oidc = oidc_login(topology)?;
-        let auth = Authenticator::new(&topology.app, tokens, oidc, Arc::clone(&clocks));
-        if !auth.has_login() && !address.ip().is_loopback() {
-            return Err(OpenError::NeedsTokens(address));
-        }
+        let mut cookie = format!("redrive-{}", topology.app);
+        let mut generated = None;
+        let tokens = match &topology.http.tokens_file {
+            Some(path) => Some(StaticTokens::File(TokensFile::open(path, clocks().mono)?)),
+            None if oidc.is_some() => None,
+            None if !address.ip().is_loopback() => return Err(OpenError::NeedsTokens(address)),
+            None => {
+                // Another process of this app on this host has another token.
+                cookie = format!("{cookie}-{}", address.port());
+                let token = generated.insert(GeneratedToken::new());
+                Some(StaticTokens::Generated(Tokens::generated(token)))
+            }
+        };
+        let auth = Authenticator::new(cookie, tokens, oidc, Arc::clone(&clocks));
         let executor = Arc::new(Executor::new(topology, lag, clocks));
         let shared = Arc::new(OperationsInner { auth, executor });
-        match serve("operations", address, executor::THREADS, router(&shared)) {
+        let offer_token = |bound| {
+            let offer = generated.map(|token| token.offer(bound));
+            async move {
+                if let Some(offer) = offer {
+                    offer.await;
+                }
+            }
+        };
+        let routes = router(&shared);
+        match serve_with(
+            "operations",
+            address,
+            executor::THREADS,
+            routes,
+            offer_token,
+        ) {
             Ok(listener) => {
                 event::process::admin_listening(listener.address());
                 Ok(Some(Self { listener, shared }))
@@ -215,20 +237,38 @@ async fn require_auth(
 ) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     let caller = shared.auth.admit(&head.method, &head.headers).await?;
-    let response = next.run(Request::from_parts(head, body)).await;
+    let ended = login_ended(shared, &head, caller.user);
+    Ok(until(ended, next.run(Request::from_parts(head, body))).await)
+}
+
+/// Resolves when the credentials of a request no longer admit `user`.
+fn login_ended(
+    shared: Arc<OperationsInner>,
+    head: &Parts,
+    user: User,
+) -> impl Future<Output = ApiError> + Send + use<> {
+    let method = head.method.clone();
+    let headers = head.headers.clone();
+    async move { shared.auth.ended(&method, &headers, &user).await }
+}
+
+/// Neither the wait for a response nor an event stream outlasts the login. The web UI reconnects,
+/// and a sign-in proxy then adds a new token.
+async fn until(
+    ended: impl Future<Output = ApiError> + Send + 'static,
+    response: impl Future<Output = Response>,
+) -> Response {
+    let mut ended = Box::pin(ended);
+    let response = tokio::select! {
+        response = response => response,
+        refusal = &mut ended => return refusal.into_response(),
+    };
     let kind = response.headers().get(header::CONTENT_TYPE);
-    let is_stream = kind.is_some_and(|kind| kind == "text/event-stream");
-    // A stream must not outlast its token. The web UI reconnects, and the proxy adds a new token.
-    Ok(match caller.oidc_valid_for {
-        Some(time) if is_stream => response.map(|events| {
-            Body::from_stream(
-                events
-                    .into_data_stream()
-                    .take_until(tokio::time::sleep(time)),
-            )
-        }),
-        Some(_) | None => response,
-    })
+    if kind.is_some_and(|kind| kind == "text/event-stream") {
+        response.map(|events| Body::from_stream(events.into_data_stream().take_until(ended)))
+    } else {
+        response
+    }
 }
 
 async fn add_security_headers(mut response: Response) -> Response {
@@ -266,7 +306,7 @@ async fn sign_in(
     let cookie = shared.auth.cookie(Some(&token), &head.headers);
     let caller = Caller {
         user,
-        oidc_valid_for: None,
+        is_oidc: false,
     };
     Ok((cookie, shared.session_info(&caller)).into_response())
 }
@@ -319,6 +359,7 @@ async fn operate(
     let (head, body) = request.into_parts();
     let OperationsInner { auth, executor } = &*shared;
     let caller = auth.admit(&head.method, &head.headers).await;
+    let is_oidc = caller.as_ref().is_ok_and(|caller| caller.is_oidc);
     let user = caller.map(|caller| caller.user);
     let is_permitted = user
         .as_ref()
@@ -353,11 +394,17 @@ async fn operate(
     let call = target.route.parse(&body?)?;
     let scan = Scan::default();
     let is_scan = target.route.queue == Queue::Scan;
+    let ended = login_ended(Arc::clone(&shared), &head, user.clone());
     let result = Arc::clone(executor).execute(target, user, call, scan.clone());
-    Ok(if is_scan {
-        stream::respond(&head.headers, scan, result).await
+    if !is_scan {
+        return Ok(result.await.into_response());
+    }
+    let response = stream::respond(&head.headers, scan, result);
+    // OIDC tokens expire routinely, and a scan has a time limit, so that one may finish.
+    Ok(if is_oidc {
+        response.await
     } else {
-        result.await.into_response()
+        until(ended, response).await
     })
 }
 
@@ -391,7 +438,7 @@ impl OperationsInner {
             name: caller.user.name.clone(),
             role: caller.user.role,
             tokens: self.auth.has_tokens(),
-            oidc: caller.oidc_valid_for.is_some(),
+            oidc: caller.is_oidc,
             pipelines: self
                 .executor
                 .pipelines()

@@ -35,6 +35,15 @@ pub fn admin_disabled(address: SocketAddr, detail: &io::Error) {
     );
 }
 
+/// The socket that hands out the generated token cannot be bound. The admin port stays locked.
+pub fn sign_in_unavailable(detail: &io::Error) {
+    warn!(
+        %detail,
+        hint = "allow Unix sockets for this process, or set `http.tokens-file`",
+        "`redrive sign-in` cannot get the token of the admin port"
+    );
+}
+
 /// A replay started through the admin API stopped before it finished.
 pub fn replay_interrupted(pipeline: &str, replay: &str, detail: &str) {
     warn!(

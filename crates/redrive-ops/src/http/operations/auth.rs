@@ -1,31 +1,36 @@
 //! Authenticates a request from its headers, and rejects cross-site requests.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method};
 
 use crate::client::Clocks;
 use crate::http::operations::response::{ApiError, ErrorCode};
-use crate::http::operations::tokens::{Role, TokensFile, User};
+use crate::http::operations::tokens::{Tokens, TokensFile, User};
 
 mod oidc;
 
 pub(super) use oidc::OidcLogin;
 
-/// The audit name when no tokens are configured. It covers any local user, so it is not an admin.
-const LOCAL: &str = "localhost";
+/// How often a running stream checks its login.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An authenticated user.
 pub(super) struct Caller {
     pub(super) user: User,
-    /// The time until the OIDC token expires, if the caller used one.
-    pub(super) oidc_valid_for: Option<Duration>,
+    pub(super) is_oidc: bool,
 }
 
-/// Admits callers with a token, or local callers if neither tokens nor OIDC are configured.
+/// Where the tokens that are not from an OIDC issuer come from.
+pub(super) enum StaticTokens {
+    File(TokensFile),
+    /// The topology configures no login.
+    Generated(Tokens),
+}
+
+/// Admits only callers with a token.
 pub(super) struct Authenticator {
-    tokens: Option<TokensFile>,
+    tokens: Option<StaticTokens>,
     oidc: Option<OidcLogin>,
     clocks: Clocks,
     /// Cookies ignore ports, so two apps on one host need different names.
@@ -34,26 +39,21 @@ pub(super) struct Authenticator {
 
 impl Authenticator {
     pub(super) fn new(
-        app: &str,
-        tokens: Option<TokensFile>,
+        cookie: String,
+        tokens: Option<StaticTokens>,
         oidc: Option<OidcLogin>,
         clocks: Clocks,
     ) -> Self {
         Self {
-            clocks,
             tokens,
             oidc,
-            cookie: format!("redrive-{app}"),
+            clocks,
+            cookie,
         }
     }
 
     pub(super) const fn has_tokens(&self) -> bool {
         self.tokens.is_some()
-    }
-
-    /// Whether every caller needs a token.
-    pub(super) const fn has_login(&self) -> bool {
-        self.has_tokens() || self.oidc.is_some()
     }
 
     /// Authenticates the caller by the first of the `Authorization` header, the token that a sign-in
@@ -79,8 +79,30 @@ impl Authenticator {
             }
             (listed, _) => listed.map(|user| Caller {
                 user,
-                oidc_valid_for: None,
+                is_oidc: false,
             }),
+        }
+    }
+
+    /// Resolves when a request that was admitted as `user` no longer would be: its token is removed
+    /// or has expired, or has another name or role.
+    pub(super) async fn ended(
+        &self,
+        method: &Method,
+        headers: &HeaderMap,
+        user: &User,
+    ) -> ApiError {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            match self.admit(method, headers).await {
+                Ok(caller) if caller.user == *user => {}
+                Ok(_) => {
+                    let words =
+                        "the name or the role of the token has changed\nhint: repeat the request";
+                    return ApiError::new(ErrorCode::Forbidden, words);
+                }
+                Err(refusal) => return refusal,
+            }
         }
     }
 
@@ -100,15 +122,6 @@ impl Authenticator {
     /// Rejects cross-site requests, even with a valid token.
     pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
         let host = text(headers, "host").unwrap_or_default();
-        // Guards against DNS rebinding: another site's name can be made to resolve to 127.0.0.1.
-        let is_relayed = ["forwarded", "x-forwarded-for"]
-            .into_iter()
-            .any(|name| headers.contains_key(name));
-        if !self.has_login() && (is_relayed || !is_loopback(host)) {
-            let words = "without tokens, only this machine may connect, as `localhost` or by a loopback address\n\
-                         hint: set `http.tokens-file` or `http.oidc` to allow another host name or a proxy";
-            return Err(ApiError::new(ErrorCode::CrossSite, words));
-        }
         // Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback
         // (https://www.w3.org/TR/fetch-metadata/), and `Origin` with every POST. Other clients send
         // neither. Another port of this host counts as the same site, so its requests carry the
@@ -138,30 +151,28 @@ impl Authenticator {
 
     /// The user that a static token belongs to.
     pub(super) fn holder(&self, token: Option<&str>) -> Result<User, ApiError> {
-        let Some(tokens) = &self.tokens else {
-            if self.oidc.is_some() {
+        let (user, hint) = match &self.tokens {
+            Some(StaticTokens::File(file)) => (
+                token.and_then(|token| file.holder(token, (self.clocks)().mono)),
+                "tokens are in `http.tokens-file`; the log shows whether a change to it was loaded",
+            ),
+            Some(StaticTokens::Generated(tokens)) => (
+                token.and_then(|token| tokens.holder(token)).cloned(),
+                "`redrive sign-in` prints a link with the token of this process, which changes at each start",
+            ),
+            None => {
                 let words = "there is no OIDC token\nhint: use the address of the sign-in proxy, which must pass the token in `Authorization`, `X-Forwarded-Access-Token` or a header in `http.oidc.token-headers`";
                 return Err(ApiError::new(ErrorCode::SignInRequired, words));
             }
-            return Ok(User {
-                name: LOCAL.to_owned(),
-                role: Role::Operator,
-            });
         };
-        let refused = |words| ApiError::new(ErrorCode::Unauthenticated, words);
-        let token = token.ok_or_else(|| {
-            refused(
-                "there is no token\nhint: send `Authorization: Bearer TOKEN`, or sign in to the web UI",
-            )
-        })?;
-        let unknown = || {
-            refused(
-                "the token is not known\nhint: tokens are in `http.tokens-file`; the log shows whether a change to it was loaded",
-            )
-        };
-        tokens
-            .holder(token, (self.clocks)().mono)
-            .ok_or_else(unknown)
+        user.ok_or_else(|| {
+            let what = if token.is_some() {
+                "the token is not known"
+            } else {
+                "there is no token: send `Authorization: Bearer TOKEN`, or sign in to the web UI"
+            };
+            ApiError::new(ErrorCode::Unauthenticated, format!("{what}\nhint: {hint}"))
+        })
     }
 
     /// The header that stores a valid token in a session cookie, or clears the cookie.
@@ -171,10 +182,7 @@ impl Authenticator {
         } else {
             ""
         };
-        let value = match token {
-            Some(token) if self.has_tokens() => token,
-            Some(_) | None => "; Max-Age=0",
-        };
+        let value = token.unwrap_or("; Max-Age=0");
         // Without `Path` the cookie applies to the directory of the page, wherever a proxy mounts
         // it.
         let cookie = HeaderValue::try_from(format!(
@@ -198,22 +206,6 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 fn bearer_token(value: &str) -> Option<&str> {
     let (scheme, token) = value.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
-/// Accepts any port, because the request may come through a tunnel.
-fn is_loopback(host: &str) -> bool {
-    let name = host
-        .rsplit_once(':')
-        .filter(|(_, port)| port.parse::<u16>().is_ok())
-        .map_or(host, |(name, _)| name);
-    let address = name
-        .strip_prefix('[')
-        .and_then(|name| name.strip_suffix(']'))
-        .unwrap_or(name);
-    name.eq_ignore_ascii_case("localhost")
-        || address
-            .parse()
-            .is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 #[cfg(test)]

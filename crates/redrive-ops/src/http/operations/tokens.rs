@@ -13,6 +13,7 @@ use subtle::ConstantTimeEq;
 use toml::de::{DeTable, DeValue};
 use utoipa::ToSchema;
 
+use crate::http::operations::generated_token::GeneratedToken;
 use redrive_core::operator::control::{LONGEST_NAME, is_name};
 use redrive_topology::diagnostic::{MAX_SHOWN, pasted_character, shortened};
 use redrive_topology::text_file::{self, TextError};
@@ -28,6 +29,9 @@ const LARGEST_FILE: u64 = 1 << 20;
 const SHORTEST_TOKEN: usize = 16;
 /// A token must fit in a cookie.
 const LONGEST_TOKEN: usize = 512;
+
+/// The audit name of whoever has the generated token.
+const LOCAL: &str = "localhost";
 
 const FORM: &str = "each user is a table: `[ada]`, then `role = \"operator\"` and `token = \"…\"`";
 
@@ -79,6 +83,15 @@ impl Role {
 }
 
 impl Tokens {
+    /// The token names no person, so it cannot unmask or edit.
+    pub(super) fn generated(token: &GeneratedToken) -> Self {
+        let user = User {
+            name: LOCAL.to_owned(),
+            role: Role::Operator,
+        };
+        Self(vec![(hash(token.expose()), user)])
+    }
+
     pub(super) fn load(path: &Path) -> Result<Self, TokensError> {
         read_text(path)
             .and_then(|text| Self::read(&text))

@@ -59,15 +59,21 @@ impl Tools {
         });
         for (number, address) in stage.admin_addresses.into_iter().enumerate() {
             let api = Probes::at(address);
+            let cli = Cli::of(redrive, stage);
             let list = format!("POST /api/v1/pipelines/{pipeline}/dead-letters/list");
             tools.repeat(
                 format!("the admin API of process {number} works"),
                 move || {
                     let since = now();
-                    let dead_letters = request(&api, &list, "{}")?;
+                    let sign_in = ["sign-in", "--token", "--admin-listen", api.address()];
+                    let token = String::from_utf8(cli.run(&sign_in)?.stdout)?;
+                    if token.is_empty() {
+                        return Ok(false);
+                    }
+                    let dead_letters = request(&api, token.trim(), &list, "{}")?;
                     // The process refreshes its report meanwhile.
                     thread::sleep(PAUSE * 2);
-                    let lag = request(&api, "GET /api/v1/lag", "")?;
+                    let lag = request(&api, token.trim(), "GET /api/v1/lag", "")?;
                     Ok(dead_letters.is_some()
                         && lag.is_some_and(|lag| is_current(lag.as_bytes(), since)))
                 },
@@ -121,14 +127,16 @@ fn run(cli: &Cli, line: &str, log: &Path) -> Result<Output> {
     Ok(output)
 }
 
-/// Returns `None` if the process is down, or reports that Kafka is unavailable.
-fn request(api: &Probes, what: &str, body: &str) -> Result<Option<String>> {
-    let Some(response) = api.call(what, "Content-Type: application/json\r\n", body) else {
+/// Returns `None` if the process is down, has restarted with another token, or reports that Kafka is
+/// unavailable.
+fn request(api: &Probes, token: &str, what: &str, body: &str) -> Result<Option<String>> {
+    let headers = format!("Content-Type: application/json\r\nAuthorization: Bearer {token}\r\n");
+    let Some(response) = api.call(what, &headers, body) else {
         return Ok(None);
     };
     match response.status {
         200 => Ok(Some(response.text)),
-        502..=504 => Ok(None),
+        401 | 502..=504 => Ok(None),
         status => bail!("`{what}` got {status}: {}", response.text),
     }
 }

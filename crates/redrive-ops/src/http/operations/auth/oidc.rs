@@ -82,7 +82,7 @@ impl OidcLogin {
                 name: name.to_owned(),
                 role,
             },
-            oidc_valid_for: Some(token.valid_for),
+            is_oidc: true,
         })
     }
 }

@@ -9,20 +9,16 @@ use redrive_core::time::{Monotonic, Now, Timestamp};
 const TOKEN: &str = "s3cret-s3cret-s3cret";
 const JSON: &str = "content-type: application/json; charset=utf-8";
 
-fn open(tokens: Option<TokensFile>) -> Authenticator {
+fn locked() -> Authenticator {
     let now = Now {
         wall: Timestamp::from_millis(0),
         mono: Monotonic::default(),
     };
-    Authenticator::new("shop", tokens, None, Arc::new(move || now))
-}
-
-fn locked() -> Authenticator {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, format!("[ada]\nrole = 'viewer'\ntoken = '{TOKEN}'")).unwrap();
-    open(Some(
-        TokensFile::open(file.path(), Monotonic::default()).unwrap(),
-    ))
+    let tokens = StaticTokens::File(TokensFile::open(file.path(), now.mono).unwrap());
+    let cookie = "redrive-shop".to_owned();
+    Authenticator::new(cookie, Some(tokens), None, Arc::new(move || now))
 }
 
 fn headers(lines: &[&str]) -> HeaderMap {
@@ -64,44 +60,6 @@ fn a_token_is_accepted_in_the_header_or_in_the_app_cookie() {
     ] {
         assert_eq!(post(&locked(), &[JSON, line]), Err(401), "{line}");
     }
-}
-
-#[test]
-fn without_tokens_only_loopback_hosts_are_accepted_and_nobody_is_admin() {
-    let auth = open(None);
-    for host in [
-        "localhost",
-        "LOCALHOST:9401",
-        "127.0.0.1:8000",
-        "[::1]",
-        "[::1]:9401",
-    ] {
-        let headers = headers(&[&format!("host: {host}")]);
-        let caller = auth.admit(&Method::GET, &headers).now_or_never().unwrap();
-        assert_eq!(caller.unwrap().user.role, Role::Operator, "{host}");
-    }
-    for host in [
-        "evil.example:9401",
-        "localhost.evil.example",
-        "127.0.0.1.evil.example",
-        "10.0.0.1",
-        "0.0.0.0:9401",
-        "ü",
-    ] {
-        assert_eq!(
-            post(&auth, &[JSON, &format!("host: {host}")]),
-            Err(403),
-            "{host}"
-        );
-    }
-    assert_eq!(post(&auth, &[JSON]), Err(403));
-    assert_eq!(
-        post(
-            &auth,
-            &[JSON, "host: localhost", "x-forwarded-for: 10.0.0.1"]
-        ),
-        Err(403)
-    );
 }
 
 #[test]
