@@ -64,6 +64,7 @@ mod tenants;
 mod topics;
 mod trace;
 mod try_record;
+mod value_file;
 mod version;
 mod versions;
 mod write_header;

@@ -1,7 +1,7 @@
 //! `redrive dlq import` and `import-from`.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Write};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::slice;
@@ -23,6 +23,9 @@ use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::import::{self, ImportSource, file};
 use redrive_ops::dlq::select::DlqSource;
 use redrive_ops::error::DlqError;
+
+/// A pipe is held in memory. Through `kubectl exec`, that is the memory of a worker's container.
+const MAX_STREAM_MIB: u64 = 64;
 
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]
@@ -112,16 +115,25 @@ pub(super) fn from_file(
 
 /// Buffers a stream in memory. Fails at the first invalid line.
 fn buffer_stream(reader: impl BufRead) -> Result<Bytes, DlqError> {
+    let mut reader = reader.take((MAX_STREAM_MIB << 20) + 1);
     let mut kept = String::new();
     let mut lines = 0;
-    for entry in file::entries(reader) {
+    let result = file::entries(&mut reader).try_for_each(|entry| {
         let file::ImportLine { number, text, .. } = entry?;
         // Keep blank lines so that later errors have the right line numbers.
         kept.extend((lines + 1..number).map(|_| '\n'));
         kept.push_str(&text);
         lines = number;
+        Ok(())
+    });
+    // This comes first, because the limit may have cut the last line.
+    if reader.limit() == 0 {
+        return Err(DlqError::Input(format!(
+            "the piped input is larger than the limit of {MAX_STREAM_MIB} MiB; nothing was imported\n\
+             hint: pass a file, which may have any size, or split the input"
+        )));
     }
-    Ok(kept.into())
+    result.map(|()| kept.into())
 }
 
 pub(super) fn from_topic(
@@ -198,4 +210,20 @@ fn import(
     }
     context.next(out, "dlq groups", &[])?;
     Ok(failure_if(done.has_queued() || done.has_failed()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_pipe_is_refused_at_the_limit() {
+        let line = Bytes::from(" ".repeat(1 << 20) + "\n");
+        let empty: Box<dyn BufRead> = Box::new(io::empty());
+        let lines = (0..100).fold(empty, |lines, _| {
+            Box::new(Cursor::new(line.clone()).chain(lines))
+        });
+        let error = buffer_stream(lines).unwrap_err().to_string();
+        assert!(error.contains("limit of 64 MiB"), "{error}");
+    }
 }

@@ -25,7 +25,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::reports;
 use crate::cli::output::{failure_if, prefixed};
 use crate::cli::pipeline_arg::PipelineArg;
-use crate::cli::{print_stderr, tenants};
+use crate::cli::{print_stderr, tenants, value_file};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::replay::ReplayId;
 use redrive_core::redact::Redacted;
@@ -81,8 +81,9 @@ pub(super) struct EditArgs {
     pub(super) pipeline_name: Option<String>,
     /// Case ID, e.g. 'orders/3/17#1'
     case: String,
-    /// File with the corrected value, which is sent byte for byte. JSON is encoded with the schema of
-    /// the original, if that has one. A masked field that is still `***` keeps its original value
+    /// File with the corrected value, or `-` for stdin. It is sent byte for byte. JSON is encoded with
+    /// the schema of the original, if that has one. A masked field that is still `***` keeps its
+    /// original value
     #[arg(long, value_name = "FILE")]
     value: PathBuf,
     #[command(flatten)]
@@ -135,13 +136,7 @@ pub(super) fn replay(
 }
 
 pub(super) fn edit(args: &EditArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
-    let unreadable = |error| {
-        DlqError::Input(format!(
-            "`{}` cannot be read: {error}",
-            args.value.display()
-        ))
-    };
-    let value = Some(std::fs::read(&args.value).map_err(unreadable)?.into());
+    let value = Some(value_file::read("--value", &args.value)?);
     let filter = FilterArgs {
         cases: vec![args.case.clone()],
         ..FilterArgs::default()

@@ -1,12 +1,11 @@
 //! Builds the record to try from flags, or reads it from the source or the dead letter topic.
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 
 use super::topic;
+use crate::cli::value_file;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::class::Reason;
@@ -20,9 +19,6 @@ use redrive_ops::dlq::replay::plan::Replayer;
 use redrive_ops::error::DlqError;
 use redrive_ops::source;
 use redrive_topology::model::{Pipeline, Topology};
-
-/// The default of the broker's `socket.request.max.bytes`, which no record can exceed.
-const MAX_VALUE_BYTES: usize = 100 << 20;
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("record").required(true))]
@@ -129,7 +125,7 @@ impl InputArgs {
             });
         }
         let value = match &self.value_file {
-            Some(path) => Some(read_file(path)?),
+            Some(path) => Some(value_file::read("--value-file", path)?),
             None => self.value.clone().map(Bytes::from),
         };
         let origin = Origin {
@@ -199,31 +195,6 @@ fn as_fetched(
         unnamed_headers: 0,
         ..record
     }
-}
-
-fn read_file(path: &Path) -> Result<Bytes, DlqError> {
-    let read = || -> io::Result<Bytes> {
-        let reader: Box<dyn Read> = if path == Path::new("-") {
-            Box::new(io::stdin())
-        } else {
-            Box::new(File::open(path)?)
-        };
-        let mut value = Vec::new();
-        let limit = u64::try_from(MAX_VALUE_BYTES + 1).unwrap_or(u64::MAX);
-        if reader.take(limit).read_to_end(&mut value)? > MAX_VALUE_BYTES {
-            return Err(io::Error::other(format!(
-                "it is larger than {} MiB",
-                MAX_VALUE_BYTES >> 20
-            )));
-        }
-        Ok(value.into())
-    };
-    read().map_err(|error| {
-        DlqError::Input(format!(
-            "cannot read `{}`: {error}\nhint: --value-file takes a file with one record value, or `-` for standard input",
-            path.display()
-        ))
-    })
 }
 
 fn position(text: &str) -> Result<(Partition, Offset), &'static str> {
