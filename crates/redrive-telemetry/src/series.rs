@@ -223,7 +223,7 @@ impl Executions {
                 | Cause::Undecodable(_) => &self.not_sent,
                 Cause::TimedOut => &self.timed_out,
                 Cause::Cut => &self.cut,
-                Cause::Status { .. } => &self.status,
+                Cause::Status { .. } | Cause::UnsettledResponse => &self.status,
                 _ => &self.failed,
             },
         }

@@ -150,6 +150,8 @@ impl Breaker {
             Cause::Status { .. }
             | Cause::Named { .. }
             | Cause::NoSchema
+            | Cause::Unsettled
+            | Cause::UnsettledResponse
             | Cause::Undecodable(_) => Signal::Refusal,
             _ => Signal::Inconclusive,
         }

@@ -404,6 +404,8 @@ pub(super) fn load_of(outcome: &Outcome) -> Load {
         | Cause::Cut
         | Cause::NoToken
         | Cause::NoSchema
+        | Cause::Unsettled
+        | Cause::UnsettledResponse
         | Cause::Undecodable(_) => Load::NoInformation,
         Cause::Status { .. } | Cause::Named { .. } => Load::Error,
         _ => Load::NoInformation,
