@@ -22,9 +22,8 @@ pub(super) fn read(
     readable: Readable,
     sharing: &mut Sharing,
 ) -> Vec<Route> {
-    ROUTES.read_with(http, |field| {
-        Ok(routes(http, &field.items()?, base, readable, sharing))
-    })
+    let items = ROUTES.field(http).and_then(|field| field.items().ok());
+    routes(http, &items.unwrap_or_default(), base, readable, sharing)
 }
 
 fn routes(
