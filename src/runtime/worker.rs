@@ -468,8 +468,7 @@ impl WorkerLoop {
             BackgroundResult::FirstLetters(times) => self.engine.set_first_letters(&times),
             BackgroundResult::Upkeep { tasks, hindrances } => {
                 upkeep::report(self.reporter.telemetry(), &hindrances);
-                let now = self.clock.mono();
-                self.upkeep_schedule.on_ended(&tasks, &hindrances, now);
+                self.upkeep_schedule.on_ended(&tasks, &hindrances);
             }
             BackgroundResult::Record(record) => self.inputs.push_back(Input::RecordRead(record)),
             BackgroundResult::SourceScan(scan) => self.inputs.push_back(Input::SourceScanned(scan)),

@@ -18,37 +18,53 @@ const RETRY_DELAY: Duration = Duration::from_secs(15 * 60);
 
 /// When the next pass of each restored task is due.
 #[derive(Debug, Default)]
-pub(super) struct UpkeepSchedule(BTreeMap<Partition, Monotonic>);
+pub(super) struct UpkeepSchedule(BTreeMap<Partition, NextPass>);
+
+#[derive(Clone, Copy, Debug)]
+struct NextPass {
+    since: Monotonic,
+    delay: Duration,
+}
+
+impl NextPass {
+    const fn after(since: Monotonic, delay: Duration) -> Self {
+        Self { since, delay }
+    }
+
+    fn is_due(self, now: Monotonic) -> bool {
+        now.since(self.since) >= self.delay
+    }
+}
 
 impl UpkeepSchedule {
     /// The tasks for a pass that starts now.
     pub(super) fn due(&mut self, stats: &Stats, now: Monotonic) -> Option<Vec<Partition>> {
         let restored = stats.tasks.iter().filter(|(_, status)| !status.restoring);
-        let next = |task: Partition| self.0.get(&task).copied().unwrap_or(now.plus(FIRST_DELAY));
+        let next = |task: Partition| {
+            self.0
+                .get(&task)
+                .copied()
+                .unwrap_or(NextPass::after(now, FIRST_DELAY))
+        };
         self.0 = restored.map(|(task, _)| (*task, next(*task))).collect();
-        if self.0.values().all(|at| now < *at) {
+        if self.0.values().all(|pass| !pass.is_due(now)) {
             return None;
         }
         let mut tasks = Vec::new();
-        for (task, at) in &mut self.0 {
-            if *at <= now.plus(FIRST_DELAY) {
-                *at = now.plus(INTERVAL);
+        for (task, pass) in &mut self.0 {
+            if pass.is_due(now.plus(FIRST_DELAY)) {
+                *pass = NextPass::after(now, INTERVAL);
                 tasks.push(*task);
             }
         }
         Some(tasks)
     }
 
-    pub(super) fn on_ended(
-        &mut self,
-        tasks: &[Partition],
-        hindrances: &Hindrances,
-        now: Monotonic,
-    ) {
+    pub(super) fn on_ended(&mut self, tasks: &[Partition], hindrances: &Hindrances) {
         let mut hindrances = hindrances.iter();
         if hindrances.any(|(_, hindrance)| !matches!(hindrance, Hindrance::Refused(_))) {
             let hindered = self.0.iter_mut().filter(|(task, _)| tasks.contains(task));
-            hindered.for_each(|(_, at)| *at = now.plus(RETRY_DELAY));
+            hindered.for_each(|(_, pass)| pass.delay = RETRY_DELAY);
         }
     }
 }
@@ -100,7 +116,7 @@ mod tests {
         assert_eq!(schedule.due(&stats, at(INTERVAL * 2)), first);
 
         let hindrances = vec![(TopicName::new("dlq"), Hindrance::LacksDelete)];
-        schedule.on_ended(&[Partition(0)], &hindrances, at(INTERVAL * 2));
+        schedule.on_ended(&[Partition(0)], &hindrances);
         assert_eq!(schedule.due(&stats, at(INTERVAL * 2 + RETRY_DELAY)), first);
     }
 }

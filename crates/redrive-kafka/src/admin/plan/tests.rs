@@ -423,8 +423,14 @@ fn a_larger_source_raises_the_input_topic_and_those_that_follow_it() {
             .unwrap()
             .to
     };
-    assert_eq!(limit("t.p.input"), 5000 + ROOM_FOR_HEADERS);
-    assert_eq!(limit("t.p.dlq"), 5000 + 2 * ROOM_FOR_HEADERS);
+    assert_eq!(
+        usize::try_from(limit("t.p.input")),
+        Ok(5000 + ROOM_FOR_HEADERS)
+    );
+    assert_eq!(
+        usize::try_from(limit("t.p.dlq")),
+        Ok(5000 + 2 * ROOM_FOR_HEADERS)
+    );
 }
 
 #[test]
