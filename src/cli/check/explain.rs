@@ -131,19 +131,8 @@ impl Explanation {
                 let is_http = pipeline.handler.http().is_some();
                 if is_2xx(&response.cause) && (failure.rule.is_none() || !is_http) {
                     return match job_meaning(pipeline, response) {
-                        None if response.cause.http_status() == Some(202)
-                            && pipeline
-                                .handler
-                                .http()
-                                .is_some_and(|http| !http.declares_jobs) =>
-                        {
-                            if_called(
-                                "success",
-                                "the record is done, unless the response names a job: then it waits for `accepted`",
-                            )
-                        }
                         None | Some(PollMeaning::Succeeded) => {
-                            if_called("success", "the record is done")
+                            if_called("success", success_meaning(pipeline, response))
                         }
                         Some(PollMeaning::Failed) => {
                             Self::of_poll(pipeline, question, response.clone())
@@ -361,6 +350,15 @@ impl FailurePath {
     fn rule<'a>(&self, policy: &'a Policy) -> Option<(usize, &'a Rule)> {
         let place = self.failure.rule?;
         Some((place + 1, policy.failure.rules.get(place)?))
+    }
+}
+
+fn success_meaning(pipeline: &Pipeline, response: &Failure) -> &'static str {
+    let http = pipeline.handler.http();
+    if response.cause.http_status() == Some(202) && http.is_some_and(|http| !http.declares_jobs) {
+        "the record is done, unless the response names a job: then it waits for `accepted`"
+    } else {
+        "the record is done"
     }
 }
 

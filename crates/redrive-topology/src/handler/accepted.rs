@@ -35,7 +35,7 @@ pub(crate) fn read(
         field.report(Code::WrongType, message, hint);
         return None;
     }
-    let section = ACCEPTED.section(http);
+    let section = ACCEPTED.section(&http.without_inherited_off(ACCEPTED.name()));
     let waits = "an open job waits in the first tier for its next poll";
     retry.need_tier(http.parser, Code::NeedsTiers, ACCEPTED.name(), waits);
 
