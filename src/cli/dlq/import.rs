@@ -1,7 +1,7 @@
 //! `redrive dlq import` and `import-from`.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
+use std::io::{self, BufRead, BufReader, Cursor, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::slice;
@@ -214,6 +214,8 @@ fn import(
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+
     use super::*;
 
     #[test]

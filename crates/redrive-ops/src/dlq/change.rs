@@ -8,7 +8,7 @@ use crate::audit::Actor;
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
-use crate::dlq::filter::FilterArgs;
+use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::key_heads::{Head, KeyHeads};
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::plan::Replayer;
@@ -19,6 +19,7 @@ use crate::request::{BacklogFate, PrepareError, PreparedRequest};
 use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::operator::case::{Case, CaseId, Change, State};
 use redrive_core::operator::control::Command;
+use redrive_core::record::position::Partition;
 use redrive_core::redact::{NoteRedactor, Redaction};
 
 /// Long enough to investigate a case, and expired by the next shift.
@@ -240,27 +241,9 @@ pub fn prepare_changes(
         ControlFlow::Continue(())
     })?;
     versions.check_decoded()?;
-    if filter.states.contains(&State::EvidenceLost)
-        && (filter.cases.is_empty() || requests.len() < filter.cases.len())
-    {
-        let found: BTreeSet<_> = requests
-            .iter()
-            .map(|prepared| (prepared.task, prepared.subject.clone()))
-            .collect();
-        for (task, id, case) in CaseReader::new(client).without_evidence(&filter)? {
-            if !found.contains(&(task, id.to_string())) {
-                named.add(&filter, task, &id);
-                requests.push(prepared(task, &id, &case));
-            }
-        }
-    }
-    if *change == Change::Reopen && filter.states.contains(&State::Replaying) {
-        for (task, id, case) in stopping::without_letter(&CaseReader::new(client), &filter)? {
-            if case.state == State::Replaying {
-                named.add(&filter, task, &id);
-                requests.push(prepared(task, &id, &case));
-            }
-        }
+    for (task, id, case) in without_letters(client, change, &filter, &requests)? {
+        named.add(&filter, task, &id);
+        requests.push(prepared(task, &id, &case));
     }
     named.check()?;
     let guessed = requests
@@ -274,6 +257,32 @@ pub fn prepare_changes(
         requests = add_backlogs(client, requests, *backlog)?;
     }
     Ok(apply_choice(*later_versions, requests, &versions, first)?)
+}
+
+/// The selected cases whose dead letters are deleted. `found` has the others.
+fn without_letters(
+    client: &PipelineClient,
+    change: &Change,
+    filter: &Filter,
+    found: &[PreparedRequest],
+) -> Result<Vec<(Partition, CaseId, Case)>, DlqError> {
+    let reader = CaseReader::new(client);
+    let mut cases = Vec::new();
+    if filter.states.contains(&State::EvidenceLost)
+        && (filter.cases.is_empty() || found.len() < filter.cases.len())
+    {
+        let found: BTreeSet<_> = found
+            .iter()
+            .map(|prepared| (prepared.task, prepared.subject.clone()))
+            .collect();
+        cases = reader.without_evidence(filter)?;
+        cases.retain(|(task, id, _)| !found.contains(&(*task, id.to_string())));
+    }
+    if *change == Change::Reopen && filter.states.contains(&State::Replaying) {
+        let stopping = stopping::without_letter(&reader, filter)?.into_iter();
+        cases.extend(stopping.filter(|(_, _, case)| case.state == State::Replaying));
+    }
+    Ok(cases)
 }
 
 /// Every case stores the note, and outlives the record whose masked fields the note may quote.
