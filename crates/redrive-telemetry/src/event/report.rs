@@ -64,17 +64,8 @@ pub fn reported(t: &Telemetry, report: &Report, now: Monotonic) {
             debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
         }
         Report::Breaker(state) => log_breaker(t, *state),
-        Report::OutageStarted => warn!(
-            pipeline = t.pipeline,
-            worker = t.worker,
-            hint = "check the handler and its dependencies",
-            "calls keep failing: records are retried until a call succeeds or their deadline ends"
-        ),
-        Report::OutageEnded => info!(
-            pipeline = t.pipeline,
-            worker = t.worker,
-            "the retry schedule applies again"
-        ),
+        Report::OutageStarted => log_outage_start(t),
+        Report::OutageEnded => log_outage_end(t),
         Report::Pause {
             partition,
             pause: Some(pause),
@@ -249,6 +240,23 @@ fn target_label(t: &Telemetry, target: Target) -> &str {
         Target::Cases => "cases",
         Target::Audit => "audit",
     }
+}
+
+fn log_outage_start(t: &Telemetry) {
+    warn!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        hint = "check the handler and its dependencies",
+        "calls keep failing: records are retried until a call succeeds or their deadline ends"
+    );
+}
+
+fn log_outage_end(t: &Telemetry) {
+    info!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        "the retry schedule applies again"
+    );
 }
 
 fn log_breaker(t: &Telemetry, state: BreakerState) {
