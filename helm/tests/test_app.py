@@ -41,7 +41,8 @@ def api_server(config_map: Any) -> Iterator[Path]:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             found = responses.get(self.path.partition("?")[0])
-            body = json.dumps(found or {"kind": "Status", "apiVersion": "v1", "reason": "NotFound", "code": 404}).encode()
+            missing = {"kind": "Status", "apiVersion": "v1", "reason": "NotFound", "code": 404}
+            body = json.dumps(found or missing).encode()
             self.send_response(200 if found else 404)
             self.send_header("Content-Type", "application/json")
             self.send_header("Content-Length", str(len(body)))
@@ -75,7 +76,8 @@ def check(config_map: Any, topology: str) -> None:
             shutil.copy(render.CHART / name, chart)
         (chart / "templates/check.yaml").write_text('{{ include "redrive.check" . }}')
         arguments = ["template", "shop", chart, "-n", "sales", "--kube-version", "1.33.0", "-f", "-"]
-        render.helm(*arguments, "--dry-run=server", "--kubeconfig", kubeconfig, stdin=json.dumps({"topology": topology}))
+        values = json.dumps({"topology": topology})
+        render.helm(*arguments, "--dry-run=server", "--kubeconfig", kubeconfig, stdin=values)
 
 
 class App(unittest.TestCase):
@@ -94,7 +96,8 @@ class App(unittest.TestCase):
         installed = installed_config_map(TOPOLOGY)
         objects = render.objects(render.text({"topology": RENAMED}))
         [container] = next(render.pod(it) for it in objects if it["kind"] == "Job")["spec"]["containers"]
-        [reference] = [it["valueFrom"]["configMapKeyRef"] for it in container["env"] if it["name"] == "REDRIVE_DEPLOYED_APP"]
+        [variable] = [it for it in container["env"] if it["name"] == "REDRIVE_DEPLOYED_APP"]
+        reference = variable["valueFrom"]["configMapKeyRef"]
         self.assertEqual(reference["name"], installed["metadata"]["name"])
         self.assertEqual(installed["data"][reference["key"]], "shop")
         self.assertTrue(reference["optional"], "an install has no ConfigMap yet")
