@@ -65,12 +65,12 @@ fn old_finished_records_are_deleted_behind_an_open_case_which_can_still_be_repla
     });
     assert_eq!(keys_in(&test, test.tier(1)), ["stuck"]);
     let entries = keys_in(&test, test.pipeline.cases.name.as_str());
-    let has_steps = |offset| {
-        entries
-            .iter()
-            .any(|key| key.contains(&format!("/0/{offset}#1")))
+    let steps = |offset| {
+        let case = format!("/0/{offset}#1");
+        entries.iter().filter(|key| key.contains(&case)).count()
     };
-    assert!(has_steps(0) && !has_steps(1), "{entries:?}");
+    // The open case has its copy. The step that closed the other follows a response with the real time.
+    assert_eq!([steps(0), steps(1)], [1, 1], "{entries:?}");
     assert_eq!(listed(&test, "open"), before);
     assert_eq!(listed(&test, "evidence-lost"), [Value::Null; 0]);
     assert_eq!(process.end().code(), Some(0));

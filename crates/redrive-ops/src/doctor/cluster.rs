@@ -172,6 +172,7 @@ fn acls(report: AclReport) -> Vec<Finding> {
         missing,
         without_alter,
         without_delete,
+        without_read,
         unchecked,
     } = report;
     let hint = "`redrive acls --role worker` lists the ACLs to grant";
@@ -186,19 +187,28 @@ fn acls(report: AclReport) -> Vec<Finding> {
             .hint(hint)
     };
     let mut findings: Vec<_> = missing.into_iter().map(failed).collect();
-    if !without_alter.is_empty() {
-        let text = format!(
-            "the principal lacks ALTER on {}, so a source that gains partitions needs `redrive topics grow`",
-            without_alter.join(", ")
-        );
-        findings.push(Check::Acls.warning(text).hint(hint));
-    }
-    if !without_delete.is_empty() {
-        let text = format!(
-            "the principal lacks DELETE on {}, so workers cannot trim finished records, and do not raise the retention",
-            without_delete.join(", ")
-        );
-        findings.push(Check::Acls.warning(text).hint(hint));
+    for (operation, topics, effect) in [
+        (
+            "ALTER",
+            without_alter,
+            "a source that gains partitions needs `redrive topics grow`",
+        ),
+        (
+            "DELETE",
+            without_delete,
+            "workers cannot trim finished records, and do not raise the retention",
+        ),
+        (
+            "READ",
+            without_read,
+            "workers cannot check for a torn transaction",
+        ),
+    ] {
+        if !topics.is_empty() {
+            let topics = topics.join(", ");
+            let text = format!("the principal lacks {operation} on {topics}, so {effect}");
+            findings.push(Check::Acls.warning(text).hint(hint));
+        }
     }
     if !unchecked.is_empty() {
         let unchecked = unchecked.join(", ");

@@ -23,6 +23,8 @@ pub struct AclReport {
     pub without_alter: Vec<String>,
     /// The topics that a worker cannot trim.
     pub without_delete: Vec<String>,
+    /// The outputs in which a worker cannot look for a torn transaction.
+    pub without_read: Vec<String>,
     /// The resources for which the brokers report no permissions, or that do not exist yet.
     pub unchecked: Vec<String>,
 }
@@ -41,6 +43,7 @@ enum Operation {
     Write,
     Alter,
     Delete,
+    ReadOutput,
 }
 
 impl ClusterProbe<'_> {
@@ -78,6 +81,10 @@ impl ClusterProbe<'_> {
                         report
                             .without_delete
                             .extend((!delete).then(|| name.clone()));
+                        continue;
+                    }
+                    Operation::ReadOutput => {
+                        report.without_read.extend((!read).then(|| name.clone()));
                         continue;
                     }
                     Operation::Alter => {
@@ -136,6 +143,9 @@ fn needed<'a>(
             for topic in acl::created(pipeline) {
                 add(Resource::Topic(topic.as_str()), Operation::Alter);
             }
+        }
+        for topic in pipeline.policy.output_topics() {
+            add(Resource::Topic(topic.as_str()), Operation::ReadOutput);
         }
         let trimmed = retention::trimmed_topics(pipeline, &Drained::default(), &BTreeMap::new());
         for topic in acl::created(pipeline) {
