@@ -10,7 +10,7 @@ use redrive_core::admission::{OVERTAKEN, is_forced};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::Lane;
-use redrive_core::state::repartition::{Partitioner, Placed, PlacementVerdict, Turn};
+use redrive_core::state::repartition::{Growth, Partitioner, Placed, PlacementVerdict, Turn};
 use redrive_core::worker::event::Dropped;
 use redrive_core::worker::read::TaskRestore;
 
@@ -48,8 +48,12 @@ pub(crate) fn on_count(
 
 /// Whether the first buffered source record may be admitted.
 pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
-    // An earlier owner has read it, and knew more about the partitioner.
-    if task.source_limit.placement.is_none() || task.is_rereading_source() {
+    let Some(check) = &task.source_limit.placement else {
+        return true;
+    };
+    // An earlier owner has read it, and knew more about the partitioner. After a failover or a reset,
+    // the keys may have moved since then.
+    if check.growth() != Growth::Unplaced && task.is_rereading_source() {
         return true;
     }
     let source = task.lanes.get(Lane::Source.index());
