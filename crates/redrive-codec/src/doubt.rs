@@ -42,9 +42,13 @@ impl Doubts {
                 && payload.unwrap.is_none()
                 && is_open(Assumption::ZeroIsAnId)
         };
-        let due = policy.due.clone();
+        let due = if is_open(Assumption::SmallDueTimeIsPast) {
+            policy.due.clone()
+        } else {
+            None
+        };
         Self {
-            due: due.filter(|_| is_open(Assumption::SmallDueTimeIsPast)),
+            due,
             has_typed_event_id: is_typed(&policy.identity.event_id),
             has_typed_operation_id: is_typed(&policy.identity.operation_id),
             omits_union_names: payload.decode == Format::Avro

@@ -40,19 +40,8 @@ pub(super) fn excludes(
     awaited: &mut Awaited,
 ) -> Result<bool, DecodeError> {
     let view = parts.view();
-    if let Some(passes) = (TopicRecord { topic, view }).passes_undecoded_key(filter) {
-        if !passes {
-            doubt::check(
-                filter,
-                TopicRecord { topic, view },
-                |_| None,
-                resolver,
-                awaited,
-            )?;
-        }
-        return Ok(!passes);
-    }
-    let key = if filter.reads_key_field() {
+    let by_raw_key = TopicRecord { topic, view }.passes_undecoded_key(filter);
+    let key = if by_raw_key.is_none() && filter.reads_key_field() {
         resolver.key_json(parts, awaited)?
     } else {
         None
@@ -61,15 +50,10 @@ pub(super) fn excludes(
         key: key.as_deref().or(view.key),
         ..view
     };
-    if let Some(passes) = (TopicRecord { topic, view }).passes(filter, &|_| true) {
+    let record = TopicRecord { topic, view };
+    if let Some(passes) = by_raw_key.or_else(|| record.passes(filter, &|_| true)) {
         if !passes {
-            doubt::check(
-                filter,
-                TopicRecord { topic, view },
-                |_| None,
-                resolver,
-                awaited,
-            )?;
+            doubt::check(filter, record, |_| None, resolver, awaited)?;
         }
         return Ok(!passes);
     }

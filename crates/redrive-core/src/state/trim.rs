@@ -16,7 +16,11 @@ pub fn first_needed(
     source_metadata: &str,
 ) -> Option<Offset> {
     let mark = settled_mark(source_metadata)?;
-    let deferred = mark.deferred.filter(|_| lane == Lane::Source);
+    let deferred = if lane == Lane::Source {
+        mark.deferred
+    } else {
+        None
+    };
     let earlier = [
         repeats_from(source_metadata, metadata),
         deferred.map(|deferred| deferred.first),

@@ -92,7 +92,10 @@ impl RouteCheck {
 
     /// A route with a condition on the partial row is meant for it, whatever its method.
     fn partial_put(&self, record: &TopicRecord<'_>, taken: Option<usize>) -> Option<Unsettled> {
-        let index = taken.filter(|_| self.unwrap == Some(Unwrap::Debezium))?;
+        if self.unwrap != Some(Unwrap::Debezium) {
+            return None;
+        }
+        let index = taken?;
         let route = self
             .routes
             .get(index)

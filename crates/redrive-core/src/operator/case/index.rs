@@ -268,7 +268,7 @@ impl CaseIndex {
         let arrival = (is_here && *letter != own).then_some((*letter, *at));
         self.arrived.set(id, arrival.as_ref());
         // A renewed placement can follow a step that is later than the renewed ones.
-        if let Some(case) = known.filter(|_| is_here) {
+        if is_here && let Some(case) = known {
             self.set(id, &case);
         }
     }

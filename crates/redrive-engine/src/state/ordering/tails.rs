@@ -169,8 +169,10 @@ impl Tails {
     pub(crate) fn expire(&mut self, age: Duration, open_since: Option<Timestamp>, now: Timestamp) {
         /// A tail is extended before the commit that opens its case.
         const MARGIN: Duration = Duration::from_secs(24 * 60 * 60);
-        let open_since = open_since.filter(|_| self.bytes < self.limit / 2);
-        let age = open_since.map_or(age, |since| age.max(now.since(since.minus(MARGIN))));
+        let age = match open_since {
+            Some(since) if self.bytes < self.limit / 2 => age.max(now.since(since.minus(MARGIN))),
+            Some(_) | None => age,
+        };
         let old = self
             .keys
             .iter()

@@ -30,7 +30,7 @@ const SHORTEST_TOKEN: usize = 16;
 /// A token must fit in a cookie.
 const LONGEST_TOKEN: usize = 512;
 
-/// The audit name of whoever has the generated token.
+/// The audit name for the generated token.
 const LOCAL: &str = "localhost";
 
 const FORM: &str = "each user is a table: `[ada]`, then `role = \"operator\"` and `token = \"…\"`";
