@@ -335,4 +335,8 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_010_668,
     // The mark of a backlog that was given up filled the memory, so its deferred records were never read.
     5_000_011_230,
+    // After a growth and a failover, a task reread its source before the keys had moved.
+    5_000_012_565,
+    // Two old partitions waited for each other in the copier's merge, and a new one passed them.
+    5_000_013_084,
 ];

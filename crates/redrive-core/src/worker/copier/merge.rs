@@ -212,17 +212,9 @@ impl Merge {
         self.queues.values().all(is_past)
     }
 
-    /// Prefers a record whose key has no earlier one in another queue. That keeps the order of a key
-    /// even if the timestamps of a partition do not rise.
+    /// The oldest first record of a queue. If its key has an earlier record in another queue, that queue
+    /// goes first, which keeps the order of a key even if the timestamps of a partition do not rise.
     fn oldest(&self) -> Option<&Stamp> {
-        let queues = self.queues.values();
-        let heads = queues.filter_map(|queue| queue.records.front().map(|(stamp, _)| stamp));
-        let is_first_of_key = |head: &&Stamp| {
-            let of_key = head.key.and_then(|key| self.keys.get(&key));
-            let all = of_key.into_iter().flat_map(BTreeMap::values);
-            all.filter_map(VecDeque::front)
-                .all(|other| !self.precedes(other, head))
-        };
         let older = |best, other| {
             if self.precedes(other, best) {
                 other
@@ -230,8 +222,21 @@ impl Merge {
                 best
             }
         };
-        let first = heads.clone().filter(is_first_of_key).reduce(older);
-        first.or_else(|| heads.reduce(older))
+        let mut head = self.queues.values().filter_map(Queue::head).reduce(older)?;
+        // Queues can wait for each other. These steps then end at one of them.
+        for _ in 0..self.queues.len() {
+            let Some(earlier) = self.earlier_of_key(head) else {
+                break;
+            };
+            head = self.queues.get(&earlier.partition)?.head()?;
+        }
+        Some(head)
+    }
+
+    fn earlier_of_key(&self, head: &Stamp) -> Option<&Stamp> {
+        let of_key = self.keys.get(&head.key?)?;
+        let mut firsts = of_key.values().filter_map(VecDeque::front);
+        firsts.find(|other| self.precedes(other, head))
     }
 
     /// The timestamps decide, unless they are no send times, or are absent, equal or impossible: no record is
@@ -278,6 +283,10 @@ impl Queue {
             sent_after: None,
             last_end: None,
         }
+    }
+
+    fn head(&self) -> Option<&Stamp> {
+        self.records.front().map(|(stamp, _)| stamp)
     }
 
     fn position(&self) -> Offset {

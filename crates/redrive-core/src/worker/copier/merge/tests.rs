@@ -139,6 +139,43 @@ fn after_a_timestamp_that_is_no_send_time_the_old_count_goes_first() {
 }
 
 #[test]
+fn old_partitions_that_wait_for_each_other_are_not_passed_by_a_new_one() {
+    // The order key is in the value, so a record key can be in any partition.
+    let logs: [&[(&str, i64)]; 4] = [
+        &[("a", 10), ("b", -1)],
+        &[("b", 20), ("a", -1), ("c", 30)],
+        &[],
+        &[("d", 40)],
+    ];
+    let mut now = Monotonic::default();
+    let mut merge = Merge::new(2.try_into().unwrap(), &[Offset(0); 4], 0, now);
+    for (partition, log) in (0..).map(Partition).zip(logs) {
+        for (offset, (key, timestamp)) in (0..).map(Offset).zip(log) {
+            let record = Record {
+                offset,
+                timestamp: Timestamp::from_millis(*timestamp),
+                key: Some(Bytes::from(*key)),
+                value: None,
+                headers: Vec::new(),
+                unnamed_headers: 0,
+                decoded: None,
+            };
+            merge.push(partition, record);
+        }
+    }
+    assert!(merge.peek(now).is_none());
+    now = now.plus(DELAY);
+    merge.on_ends(&[2, 3, 0, 1].map(Offset), now);
+
+    let mut copied = Vec::new();
+    while let Some((partition, _)) = merge.peek(now) {
+        merge.pop(partition);
+        copied.push(partition.0);
+    }
+    assert_eq!((copied.len(), copied.last()), (6, Some(&3)));
+}
+
+#[test]
 fn without_timestamps_a_busy_old_partition_does_not_hold_up_a_new_one() {
     let mut topic = Topic::new(2);
     topic.send(|_| 1, |_| -1);
