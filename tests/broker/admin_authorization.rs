@@ -231,7 +231,7 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
             && probes.responds_with("/", 200, "")
     });
     assert!(
-        probes.responds_with("/session", 404, "") && admin.responds_with("/metrics", 404, ""),
+        probes.responds_with("/session", 404, "") && admin.responds_with("/metrics", 401, ""),
         "the listeners serve different routes"
     );
 }
