@@ -14,9 +14,6 @@ use redrive_topology::model::{Pipeline, Topology};
 
 pub use redrive_kafka::operator::control_client::Actor;
 
-pub(crate) mod entries;
-mod remarks;
-
 /// An operator action, performed or attempted.
 #[derive(Clone, Debug)]
 pub struct AuditAction<'a> {

@@ -3,6 +3,7 @@
 
 pub mod acls;
 pub mod audit;
+mod audit_entries;
 #[cfg(test)]
 mod baseline;
 pub mod client;

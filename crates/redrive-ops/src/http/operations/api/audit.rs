@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Context, Request, keys};
-use crate::audit::entries::{self, AuditEntry};
+use crate::audit_entries::{self, AuditEntry};
 use crate::dlq::filter::time_of;
 use crate::http::operations::response::{ApiError, Reply};
 use redrive_core::redact::{Redaction, Redactor};
@@ -38,7 +38,7 @@ pub(in crate::http::operations) fn list(
     let is_masked = !context.mask().is_empty() || context.role < keys::role_to_see_keys(context);
     let redactor = Redactor::for_names(is_masked, Redaction::Masked);
     Ok(AuditEntries {
-        entries: entries::newest(client, since.transpose()?, limit, &redactor)?,
+        entries: audit_entries::newest(client, since.transpose()?, limit, &redactor)?,
     })
 }
 

@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::remarks::{self, Remarks};
+use self::remarks::Remarks;
 use crate::client::PipelineClient;
 use crate::error::DlqError;
 use crate::ranges;
 use redrive_core::operator::control::Command;
 use redrive_core::redact::Redactor;
 use redrive_core::time::Timestamp;
+
+mod remarks;
 
 /// The topic is read backwards, this many offsets at a time.
 const WINDOW: u64 = 10_000;
