@@ -289,7 +289,7 @@ impl Checker {
             has_renames: !plan.renames().is_empty(),
             skips_scans: false,
             last_marks: BTreeMap::new(),
-            outages: outage::Outages::default(),
+            outages: outage::Outages::new(plan.features.routes),
             recommitted: BTreeMap::new(),
             restored: BTreeMap::new(),
             opened: BTreeMap::new(),

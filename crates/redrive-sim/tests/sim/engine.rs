@@ -14,7 +14,7 @@ use bytes::Bytes;
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
+use redrive_core::record::position::{Epoch, Lane, Offset, Origin, Partition, Sequence, WriterId};
 use redrive_core::record::{Record, source_key};
 use redrive_core::state::deferred::is_deferral_key;
 use redrive_core::state::tail::{OrderEpoch, Tail, tail_key};
@@ -483,12 +483,13 @@ impl SimEngine {
     }
 }
 
-/// Routes records to two servers, which also splits the records of a key.
 fn two_servers() -> (usize, Router) {
-    (
-        2,
-        Box::new(|record| usize::from(record.origin.offset.0 % 4 > 0)),
-    )
+    (2, Box::new(|record| server_of(&record.origin)))
+}
+
+/// Routes records to two servers, which also splits the records of a key.
+pub(crate) fn server_of(origin: &Origin) -> usize {
+    usize::from(origin.offset.0 % 4 > 0)
 }
 
 /// Corrupts a lane position. Returns false if the write is dropped.

@@ -38,6 +38,7 @@ pub(super) struct Call {
     has_shared_failure: bool,
     key: Option<Vec<u8>>,
     root: Option<RecordOrigin>,
+    server: usize,
 }
 
 impl Call {
@@ -163,7 +164,9 @@ impl Checker {
         let is_reevaluated =
             |checker: &Self| checker.may_be_reevaluated(cluster, source, key.clone());
         self.once(holding, slot, delivery, is_reevaluated)?;
-        self.calls.entry(key_of(process, id)).or_default().root = root;
+        let call = self.calls.entry(key_of(process, id)).or_default();
+        call.root = root;
+        call.server = self.outages.server_of(&envelope.origin);
         self.check_single_replay(holding, stored)?;
         self.tenant_calls.start(slot, delivery)?;
         self.one_per_key(holding, delivery, is_reevaluated)
@@ -345,7 +348,7 @@ impl Checker {
             if let Some(root) = call.root {
                 let holding = (process, id.partition.0, id.epoch);
                 self.outages
-                    .on_response(holding, root, call.key.as_deref(), outcome);
+                    .on_response(holding, root, call.server, call.key.as_deref(), outcome);
             }
             call.answer = Some(match outcome {
                 Outcome::Done(_) => HandlerResponse::Done,

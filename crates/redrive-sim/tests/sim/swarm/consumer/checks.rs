@@ -48,8 +48,12 @@ impl World {
             .roots
             .get(&root)
             .map(|index| &self.consumer.reports[*index]);
+        let policy = &self.plan.policy;
+        // A delay that no attempt could wait for is taken to be in another unit.
+        let is_plausible = |asked: &Duration| *asked + policy.handler_timeout < policy.deadline;
         if let Some(report) = report.filter(|_| delay.is_some() && life.attempt > 0)
-            && let wait = report.retry_after.max(self.plan.policy.schedule.delays[0])
+            && let asked = Some(report.retry_after).filter(is_plausible)
+            && let wait = asked.unwrap_or_default().max(policy.schedule.delays[0])
             && self.now + skew < report.at + wait
         {
             return found("early return", format!("{root:?} is {report:?}"));
