@@ -36,7 +36,13 @@ pub(crate) fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
     if attempt == 1 && value.starts_with(FAILS.as_bytes()) {
         return text_response(StatusCode::SERVICE_UNAVAILABLE, "try later");
     }
-    (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
+    // An empty response would write no output for a tombstone.
+    let body = if value.is_empty() {
+        "deleted".into()
+    } else {
+        value
+    };
+    (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], body)
 }
 
 /// A record whose version is sent in the `rev` header.

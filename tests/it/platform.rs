@@ -82,12 +82,19 @@ fn no_acl_is_listed_that_another_one_implies() {
     };
     assert_eq!(
         on("shop.", "topic"),
-        ["read", "write", "alter", "create", "alter-configs"]
+        [
+            "read",
+            "write",
+            "delete",
+            "alter-configs",
+            "alter",
+            "create"
+        ]
     );
     assert_eq!(on("orders", "topic"), ["read", "describe-configs"]);
     assert_eq!(on("shop.", "group"), ["read"]);
     assert_eq!(on("shop.", "transactional-id"), ["write"]);
-    assert_eq!(acls.len(), 9);
+    assert_eq!(acls.len(), 10);
 }
 
 #[test]
@@ -189,7 +196,7 @@ spec:
       - resource: { type: topic, patternType: literal, name: "orders.done" }
         operations: [Write, Read, DescribeConfigs]
       - resource: { type: topic, patternType: prefix, name: "shop." }
-        operations: [Read, Write, DescribeConfigs, Alter]
+        operations: [Read, Write, Delete, AlterConfigs, Alter]
       - resource: { type: group, patternType: prefix, name: "shop." }
         operations: [Read]
       - resource: { type: transactionalId, patternType: prefix, name: "shop." }

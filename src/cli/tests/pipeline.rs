@@ -8,7 +8,7 @@ use clap::{Command, CommandFactory, Parser};
 use crate::cli::{BadInput, Cli, dispatch};
 
 /// The commands that always cover the whole topology, or need none.
-const WITHOUT_PIPELINE: [&str; 12] = [
+const WITHOUT_PIPELINE: [&str; 13] = [
     "acls",
     "canary",
     "completions",
@@ -17,6 +17,7 @@ const WITHOUT_PIPELINE: [&str; 12] = [
     "page",
     "run",
     "schema",
+    "sign-in",
     "topics apply",
     "topics export",
     "topics plan",

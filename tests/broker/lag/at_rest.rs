@@ -20,7 +20,7 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 /// A tier's retention beyond its delay, in seconds.
-pub(super) const WEEK: f64 = 7.0 * 86_400.0;
+const WEEK: f64 = 7.0 * 86_400.0;
 
 #[test]
 fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
@@ -115,10 +115,8 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
 #[test]
 fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
     let kafka = Kafka::shared();
-    let test = TestPipeline::on(
-        kafka,
-        &TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]),
-    );
+    let draft = TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]);
+    let test = TestPipeline::on(kafka, &draft.key("topics.tier-retention", "'7d'"));
     let short = test.tier(0);
     let long = test.tier(1);
     let mut model = LogModel::of(&test);

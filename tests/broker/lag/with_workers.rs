@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use redrive_core::record::position::Lane;
 use serde_json::json;
 
-use super::at_rest::WEEK;
 use super::log_model::{End, LogModel};
 use super::observed::await_lag;
 use super::observed::measure;
@@ -62,11 +61,7 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
             "next_due_seconds",
             Some(1_800.0 - sample.since(copied)),
         );
-        assert_seconds(
-            tier,
-            "expires_in_seconds",
-            Some(WEEK + 1_800.0 - sample.since(copied)),
-        );
+        assert_seconds(tier, "expires_in_seconds", None);
         assert_eq!(
             json!([sample.0["held"][0]["records"], sample.0["exit_code"]]),
             json!([4, exit_code])

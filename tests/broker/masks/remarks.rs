@@ -75,7 +75,8 @@ fn no_role_reads_a_masked_field_in_a_malformed_record_a_note_or_a_ticket() {
         let all = json!({ "filter": { "state": "any" }, "values": values });
         assert!(post(user, "dead-letters/list", all).contains(&cases[0]));
         let shown = cases.iter().map(|case| {
-            post(user, "search", json!({ "text": case }));
+            let (origin, _) = case.split_once('#').unwrap();
+            post(user, "search", json!({ "origin": origin }));
             post(
                 user,
                 "dead-letters/show",

@@ -81,7 +81,7 @@ fn a_filter_sees_a_rewritten_delete_as_a_tombstone() {
     ];
     assert_eq!(
         filters.map(|filter| is_filtered(&mut connect_with(&format!("filter.{filter}")), delete())),
-        [false, true, true]
+        [false, true, false]
     );
 }
 

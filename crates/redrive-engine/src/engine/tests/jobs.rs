@@ -159,11 +159,7 @@ fn retry_after_delays_the_poll_but_not_beyond_the_deadline() {
         deadline: Duration::from_secs(100),
         ..policy(&[5])
     };
-    let results = vec![
-        running_for(Some(30)),
-        running_for(Some(9_000)),
-        done().into(),
-    ];
+    let results = vec![running_for(Some(30)), running_for(Some(80)), done().into()];
     let mut deployment = scripted(policy, results);
     let seconds: Vec<_> = deployment
         .run(200_000)

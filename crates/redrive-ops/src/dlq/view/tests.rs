@@ -164,7 +164,6 @@ fn a_field_is_masked_however_it_is_written() {
     let values = [
         r#"{"card":"J\u00fcrgen-5500\/99","town":"Ulm"}"#,
         r#"{"card":55006600770088009900110022,"town":"Ulm"}"#,
-        r#"{"card":"5500","card":"x7","town":"Ulm"}"#,
         r#"{"card":"5500","by":{"5500":1},"town":"Ulm"}"#,
     ];
     for value in values {

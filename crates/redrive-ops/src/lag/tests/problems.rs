@@ -140,7 +140,7 @@ fn a_circuit_breaker_that_no_probe_closes_offers_to_resume() {
 }
 
 #[test]
-fn without_a_login_a_problem_has_no_error_text_and_only_an_exposed_name() {
+fn a_problem_has_no_text_of_the_handler_and_without_a_login_only_an_exposed_name() {
     for (names, is_shown) in [
         ("masked", [false, false]),
         ("private", [true, false]),
@@ -154,10 +154,7 @@ fn without_a_login_a_problem_has_no_error_text_and_only_an_exposed_name() {
             texts.each_ref().map(|text| text.contains("tenant-2")),
             is_shown
         );
-        assert_eq!(
-            texts.each_ref().map(|text| text.contains("secret")),
-            [true, false]
-        );
+        assert!(texts.iter().all(|text| !text.contains("secret")));
         let party = if is_shown[1] { "tenant-2" } else { "(hidden)" };
         let metrics = Exposition {
             lag: &public,
