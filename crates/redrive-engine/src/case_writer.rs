@@ -231,8 +231,8 @@ impl CaseWriter<'_> {
         let next = opened.map(ToString::to_string).unwrap_or_default();
         let result = match &settled.fate {
             Disposition::Filtered => (
-                ReplayResult::Recovered,
-                Some(State::Recovered),
+                ReplayResult::Filtered,
+                Some(State::Cancelled),
                 FILTERED_NOTE.to_owned(),
             ),
             Disposition::Emit(_) => (

@@ -114,6 +114,8 @@ pub enum ReplayResult {
     Overtaken,
     /// The task's owner rejected it because its case is no longer open or already exists.
     Dropped,
+    /// It was not called, because the filter excludes it. Its case is cancelled.
+    Filtered,
     /// It was imported as a dead letter of this pipeline.
     Imported,
     /// It is in a tier or held behind its key. Another result follows.
@@ -122,13 +124,14 @@ pub enum ReplayResult {
 
 impl ReplayResult {
     /// All results.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Recovered,
         Self::Failed,
         Self::Duplicate,
         Self::Stale,
         Self::Overtaken,
         Self::Dropped,
+        Self::Filtered,
         Self::Imported,
         Self::Waiting,
     ];
@@ -142,6 +145,7 @@ impl ReplayResult {
             Self::Stale => "stale",
             Self::Overtaken => "overtaken",
             Self::Dropped => "dropped",
+            Self::Filtered => "filtered",
             Self::Imported => "imported",
             Self::Waiting => "waiting",
         }

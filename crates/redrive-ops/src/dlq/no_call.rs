@@ -37,7 +37,7 @@ impl NoCall {
             Self::Duplicate => Some(ReplayResult::Duplicate),
             Self::Retrying => Some(ReplayResult::Dropped),
             Self::Expired | Self::Rejected(_) => Some(ReplayResult::Failed),
-            Self::Filtered => Some(ReplayResult::Recovered),
+            Self::Filtered => Some(ReplayResult::Filtered),
             Self::Gap | Self::Held | Self::TooLarge | Self::PayloadLost | Self::Undecoded => None,
         }
     }

@@ -145,7 +145,12 @@ impl Results {
             return;
         };
         let case = parsed::<CaseId>(letter, &name::CASE).and_then(|id| self.cases.get(&id));
-        let proof = if case.is_some_and(|case| case.state == State::Recovered) {
+        // A replay cancels its case if the filter excludes it. Its version then counts as passed.
+        let has_passed = |case: &Case| {
+            case.state == State::Recovered
+                || case.state == State::Cancelled && case.replay().is_some()
+        };
+        let proof = if case.is_some_and(has_passed) {
             Proof::Finished
         } else {
             Proof::Failed

@@ -380,7 +380,7 @@ impl Evidence {
             _ if self.lacks_history => Some(unknown(&format!(
                 "it became the dead letter {id}, whose history is lost"
             ))),
-            State::Recovered if is_filtered => dropped("by the filter"),
+            State::Recovered | State::Cancelled if is_filtered => dropped("by the filter"),
             State::Recovered => Some((success, format!("{word} in a replay"))),
             State::Stale | State::Duplicate if is_by_replay => {
                 dropped(&format!("as {} in a replay", case.state.as_str()))

@@ -255,11 +255,12 @@ pub(crate) fn expected_with_failure_policy() -> Reached {
     expected
 }
 
-/// The situations that the seeds with operators must reach. Their operators import nothing.
+/// The situations that the seeds with operators must reach. Their operators import nothing, and their
+/// filter excludes no replay.
 pub(crate) fn expected_with_operators() -> Reached {
     let results = ReplayResult::ALL
         .into_iter()
-        .filter(|result| *result != ReplayResult::Imported);
+        .filter(|result| !matches!(result, ReplayResult::Imported | ReplayResult::Filtered));
     let mut expected: Reached = results.map(Situation::Replayed).collect();
     expected.extend(COMMANDS.map(Situation::Obeyed));
     expected.extend(COMMANDS.map(Situation::Declined));

@@ -84,6 +84,17 @@ fn dead() -> (Worker, Record) {
 }
 
 #[test]
+fn a_replay_that_the_filter_excludes_cancels_its_case() {
+    let (mut worker, copy) = dead();
+    worker.excluded.push(copy.offset);
+    worker.fetch(Lane::Replay, vec![copy]);
+    assert!(worker.deliveries.is_empty());
+    let writes = worker.end(TransactionResult::Committed).writes;
+    assert_eq!(results(&writes, "a"), ["filtered"]);
+    assert_eq!(step_summaries(&writes), ["#1 2 cancelled"]);
+}
+
+#[test]
 fn a_successful_replay_recovers_its_case_with_its_output_despite_aborts() {
     let (mut worker, copy) = dead();
     worker.fetch(Lane::Replay, vec![copy]);

@@ -28,7 +28,6 @@ use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::expiry::has_expired;
 use redrive_core::record::position::{Lane, Offset, Partition};
-use redrive_core::record::replay::ReplayResult;
 use redrive_core::state::Stop;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::max_message_bytes;
@@ -157,10 +156,7 @@ impl Replayer<'_> {
             causes.insert(NoCall::PayloadLost, (feed.lost, Vec::new()));
         }
         for (cause, (count, first)) in causes {
-            if let Some(result) = cause
-                .result()
-                .filter(|result| *result != ReplayResult::Recovered)
-            {
+            if let Some(result) = cause.result() {
                 *preview.foreseen.entry(result.as_str()).or_default() += count;
             }
             preview.forecast.not_called.push(NotCalled {

@@ -75,7 +75,7 @@ pub struct Job {
     pub(super) sent_runs: Vec<(i32, i64, i64)>,
     /// The number of finished records, by result.
     pub results: BTreeMap<String, u64>,
-    /// How many of the recovered records the filter has excluded.
+    /// How many of the recovered records the filter has excluded. Only 0.5.0 counts them there.
     pub(super) filtered: u64,
     /// At most this many keys have had a record applied whose promised later one has not recovered.
     pub(super) older_keys: u64,
@@ -228,7 +228,7 @@ impl Job {
             .iter()
             .map(|(result, count)| (wording.shown(result.as_str()).to_owned(), *count))
             .collect();
-        self.filtered = results.filtered;
+        self.filtered = 0;
         self.troubles = [self.refused.as_slice(), &results.troubles].concat();
         let differs = |(result, count): (&ReplayResult, &u64)| {
             let found = results.count(*result);

@@ -56,7 +56,8 @@ impl Promises {
         let Some(Sent { makes, keeps }) = self.in_flight.remove(subject) else {
             return;
         };
-        if result == ReplayResult::Recovered {
+        // The filter would have excluded the record in source order too.
+        if matches!(result, ReplayResult::Recovered | ReplayResult::Filtered) {
             if let Some(own) = keeps {
                 self.open.remove(&own);
             }

@@ -27,8 +27,6 @@ pub(crate) struct ReplayResults {
     id: ReplayId,
     /// The number of finished records, by result.
     pub(crate) counts: BTreeMap<ReplayResult, u64>,
-    /// How many of the recovered records the filter has excluded.
-    pub(super) filtered: u64,
     /// How many of the dropped records were sent to a task that their key had left.
     pub(crate) moved: u64,
     /// The number of records that task owners have read, finished or not.
@@ -124,7 +122,6 @@ impl ReplayResults {
         Self {
             id: id.clone(),
             counts,
-            filtered: 0,
             moved: 0,
             partitions: 0,
             taken: 0,
@@ -156,9 +153,14 @@ impl ReplayResults {
         if result == ReplayResult::Waiting {
             return;
         }
+        // 0.5.0 reports a filtered record as recovered.
+        let result = if words == FILTERED_NOTE {
+            ReplayResult::Filtered
+        } else {
+            result
+        };
         self.promises.on_result(&subject, result);
         *self.counts.entry(result).or_default() += 1;
-        self.filtered += u64::from(result == ReplayResult::Recovered && words == FILTERED_NOTE);
         self.moved += u64::from(result == ReplayResult::Dropped && words == MOVED_NOTE);
         if matches!(
             result,
@@ -227,6 +229,7 @@ mod tests {
         }
         let mut job = Job::default();
         job.note(&results, &BTreeMap::new(), Wording::Succeeded);
-        assert_eq!((job.results["recovered"], job.applied()), (3, 2));
+        assert_eq!((job.results["recovered"], job.applied()), (2, 2));
+        assert_eq!(job.results["filtered"], 1);
     }
 }

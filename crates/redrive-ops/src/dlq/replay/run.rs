@@ -408,7 +408,8 @@ impl<'a> Runner<'a> {
 
     fn older_keys(&self) -> u64 {
         let recovered = self.results.count(ReplayResult::Recovered);
-        let has_kept_all = recovered >= self.job.planned && self.job.overtaken() == 0;
+        let filtered = self.results.count(ReplayResult::Filtered);
+        let has_kept_all = recovered + filtered >= self.job.planned && self.job.overtaken() == 0;
         let before = if has_kept_all {
             0
         } else {

@@ -37,7 +37,11 @@ impl Job {
         let others = [
             of(ReplayResult::Stale, NoCall::Stale.explanation()),
             of(ReplayResult::Duplicate, NoCall::Duplicate.explanation()),
-            (self.filtered, "filtered", NoCall::Filtered.explanation()),
+            (
+                self.filtered + self.count(ReplayResult::Filtered),
+                "filtered",
+                NoCall::Filtered.explanation(),
+            ),
             of(
                 ReplayResult::Dropped,
                 "another replay or an operator took their cases first, or they still wait for a retry",
