@@ -18,29 +18,47 @@ pub(crate) struct KnownTables {
     bytes: usize,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Table {
     headers: Vec<Header>,
     is_mongodb: Option<bool>,
 }
 
 impl KnownTables {
-    /// Remembers the table of `event`, unless its name can be that of other tables too.
+    /// Remembers as much of the table of `event` as its name confirms. A name that is not the table's
+    /// can be that of other tables too, so its tombstones get no table from then on.
     pub(super) fn remember(&mut self, event: &Event, key: Option<&Payload>, topic: &str) {
         let name = table_name(key, topic);
         // If two tables differ only in adjusted characters, a tombstone belongs to the last delete.
-        let is_known = !matches!(event.change, Change::Delete) && self.by_name.contains_key(&*name);
-        if is_known || !names_table(&name, &event.headers) {
+        let is_delete = matches!(event.change, Change::Delete);
+        let known = self.by_name.get(&*name);
+        if known.is_some_and(|known| !is_delete || known.headers.is_empty()) {
             return;
         }
-        let of_table = [cdc::TABLE, cdc::SCHEMA, cdc::DATABASE];
-        let headers = event
-            .headers
-            .iter()
-            .filter(|header| of_table.contains(&header.name));
-        let table = Table {
-            headers: headers.cloned().collect(),
-            is_mongodb: event.is_mongodb,
+        let part = |wanted: HeaderName| {
+            let header = event.headers.iter().find(|header| header.name == wanted)?;
+            str::from_utf8(header.value.as_ref()?).ok()
+        };
+        let Some((schema, table)) = part(cdc::SCHEMA).zip(part(cdc::TABLE)) else {
+            return;
+        };
+        let table = if ends_with(&name, &[".", schema, ".", table]) {
+            let of_table = [cdc::TABLE, cdc::SCHEMA, cdc::DATABASE];
+            let headers = event
+                .headers
+                .iter()
+                .filter(|header| of_table.contains(&header.name));
+            Table {
+                headers: headers.cloned().collect(),
+                is_mongodb: event.is_mongodb,
+            }
+        } else if ends_with(&name, &[".", table]) {
+            Table {
+                headers: vec![header(cdc::TABLE, table)],
+                is_mongodb: event.is_mongodb,
+            }
+        } else {
+            Table::default()
         };
         let size = |table: &Table| {
             let values = table
@@ -92,9 +110,9 @@ fn table_name<'a>(key: Option<&'a Payload>, topic: &'a str) -> Cow<'a, str> {
     routed.unwrap_or(Cow::Borrowed(of_schema.unwrap_or(topic)))
 }
 
-/// Whether `name` ends with the schema and the table in `headers`. Debezium writes `_` for the
-/// characters that a topic or a schema cannot have in its name.
-fn names_table(name: &str, headers: &[Header]) -> bool {
+/// Whether `name` ends with `parts`. Debezium writes `_` for the characters that a topic or a schema
+/// cannot have in its name.
+fn ends_with(name: &str, parts: &[&str]) -> bool {
     let adjusted = |c: char| {
         if c.is_ascii_alphanumeric() || c == '.' {
             c
@@ -102,14 +120,7 @@ fn names_table(name: &str, headers: &[Header]) -> bool {
             '_'
         }
     };
-    let part = |wanted: HeaderName| {
-        let header = headers.iter().find(|header| header.name == wanted)?;
-        str::from_utf8(header.value.as_ref()?).ok()
-    };
-    let parts = part(cdc::SCHEMA).zip(part(cdc::TABLE));
-    parts.is_some_and(|(schema, table)| {
-        let mut rest = name.chars().map(adjusted);
-        let end = [".", schema, ".", table].into_iter().flat_map(str::chars);
-        end.rev().all(|c| rest.next_back() == Some(adjusted(c)))
-    })
+    let mut rest = name.chars().map(adjusted);
+    let end = parts.iter().copied().flat_map(str::chars);
+    end.rev().all(|c| rest.next_back() == Some(adjusted(c)))
 }

@@ -84,3 +84,25 @@ fn a_tombstone_has_the_database_of_any_event_of_its_table() {
         "cdc-op=delete cdc-table=orders cdc-schema=shop cdc-database=shop"
     );
 }
+
+#[test]
+fn a_tombstone_gets_only_the_parts_of_its_name_that_events_confirm() {
+    for (name, tables, headers) in [
+        ("cdc.prod.all", &["orders"][..], "cdc-op=delete"),
+        (
+            "cdc.prod.orders",
+            &["orders"],
+            "cdc-op=delete cdc-table=orders",
+        ),
+        ("db.shop.orders", &["orders", "lines"], "cdc-op=delete"),
+        ("db.shop.orders", &["lines", "orders"], "cdc-op=delete"),
+    ] {
+        let mut lab = debezium("");
+        for table in tables {
+            let [event, _] = deletion(name, &json!({"db": "shop", "table": table}));
+            seen(&mut lab, event);
+        }
+        let [_, tombstone] = deletion(name, &json!({}));
+        assert_eq!(seen(&mut lab, tombstone)[2], headers, "{name} {tables:?}");
+    }
+}
