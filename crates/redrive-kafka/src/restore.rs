@@ -1,7 +1,7 @@
 //! Restores the offsets and state of newly assigned tasks, and watches their topics.
 
 mod backlog;
-mod committed;
+pub(crate) mod committed;
 mod comparison;
 pub mod deployment;
 mod entries;

@@ -12,7 +12,9 @@ use crate::config::policy::Policy;
 use crate::record::Record;
 use crate::record::headers::input::Copied;
 use crate::record::position::{Epoch, Lane, Offset, Partition};
+use crate::state::commit_mark::CommitMark;
 use crate::state::guard::Version;
+use crate::state::repartition::Growth;
 use crate::state::{StateEntry, StoredAttempts};
 use crate::time::Timestamp;
 
@@ -60,10 +62,10 @@ pub struct ExpiryFilter {
 impl ExpiryScan {
     /// Creates a filter that keeps about `room` bytes of keys.
     ///
-    /// `backlog` has the [`arrival`] of the first record of each of [`Self::lanes`], and the
-    /// timestamp of the first uncopied record of each source partition if [`counts_uncopied`]. Ages are
-    /// measured at the earliest of them, so that records delayed by downtime see the versions that
-    /// they would have seen without it.
+    /// `backlog` has the [`arrival`] of the first record of each of [`Self::lanes`], and the timestamp
+    /// of the first record of each [`unplaced`] partition. If [`counts_uncopied`], it has that of the
+    /// first uncopied record of each source partition. Ages are measured at the earliest of them, so
+    /// that records delayed by downtime see the versions that they would have seen without it.
     pub fn filter(&self, backlog: &[Timestamp], room: usize) -> ExpiryFilter {
         let at = backlog.iter().copied().fold(self.at, Timestamp::min);
         ExpiryFilter {
@@ -90,6 +92,24 @@ pub fn arrival(policy: &Policy, lane: Lane, record: &Record) -> Timestamp {
 /// Whether a record that is not copied yet may have an old version. With offsets, it is the newest.
 pub fn counts_uncopied(policy: &Policy) -> bool {
     policy.sources.is_some() && !policy.order.uses_offsets()
+}
+
+/// The added source partitions whose keys may still have their versions in another task. `marks` has
+/// the tasks with a source offset.
+pub fn unplaced(
+    partitions: usize,
+    marks: &BTreeMap<Partition, Option<CommitMark>>,
+) -> Vec<Partition> {
+    let initial = marks.values().flatten().map(|mark| mark.initial_partitions);
+    let initial = initial.max().unwrap_or_default().0.cast_signed();
+    let is_unplaced = |partition: &Partition| {
+        marks
+            .get(partition)
+            .is_none_or(|mark| mark.is_some_and(|mark| mark.growth != Growth::Settled))
+    };
+    let all = (0..).take(partitions);
+    let added = all.filter(|number| *number >= initial).map(Partition);
+    added.filter(is_unplaced).collect()
 }
 
 impl ExpiryFilter {
@@ -139,5 +159,29 @@ impl ExpiryFilter {
     /// Returns the result. Call this at the end of the partition.
     pub fn end(self) -> ExpiryScanResult {
         self.found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::position::InitialPartitionCount;
+
+    #[test]
+    fn an_added_partition_is_a_backlog_until_its_keys_have_moved() {
+        let tasks = [
+            (0, Growth::Moving),
+            (2, Growth::Settled),
+            (3, Growth::Moving),
+        ];
+        let marks = tasks.map(|(task, growth)| {
+            let mark = CommitMark {
+                initial_partitions: InitialPartitionCount(2),
+                growth,
+                ..CommitMark::default()
+            };
+            (Partition(task), Some(mark))
+        });
+        assert_eq!(unplaced(5, &marks.into()), [3, 4].map(Partition));
     }
 }

@@ -149,7 +149,7 @@ impl Committed {
 }
 
 /// The tasks that have a source offset, each with its commit mark.
-pub(super) fn marks(
+pub(crate) fn marks(
     client: &BaseConsumer<impl ConsumerContext>,
     source: &TopicName,
     partitions: usize,

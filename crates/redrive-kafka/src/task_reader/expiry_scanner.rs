@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
-use rdkafka::error::KafkaResult;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message};
 
 use crate::admin::offsets::SourcesSnapshot;
@@ -24,6 +24,7 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::reader::cursor::{Cursor, Span};
 use crate::reader::range_reader::RangeReader;
+use crate::restore::committed;
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use crate::task_reader::case_loader::read_cases;
 use redrive_core::operator::case::{OpenKeys, case_of};
@@ -120,8 +121,11 @@ impl<'a> Pass<'a> {
         // Before the lanes, so that a record that is copied meanwhile is seen in one of both.
         let mut backlog = if expiry::counts_uncopied(&pipeline.policy) {
             pass.first_uncopied(kafka, pipeline)?
-        } else {
+        } else if pipeline.policy.order.uses_offsets() {
             Vec::new()
+        } else {
+            pass.first_unplaced(&pipeline.source)
+                .map_err(|error| format!("the added source partitions cannot be read: {error}"))?
         };
         for (lane, from) in &scan.lanes {
             let topic = pipeline.policy.topic_of(*lane);
@@ -199,12 +203,40 @@ impl<'a> Pass<'a> {
         Ok(timestamps)
     }
 
-    /// Retries a request without a response, since the client may still be connecting.
-    fn watermarks(&self, topic: &TopicName) -> KafkaResult<Range<Offset>> {
+    /// The timestamp of the first record of each [unplaced](expiry::unplaced) partition that has one.
+    fn first_unplaced(&self, source: &TopicName) -> KafkaResult<Vec<Timestamp>> {
         let LookupConsumer(client) = &self.uncommitted;
+        let metadata =
+            self.request(|| client.fetch_metadata(Some(source.as_str()), REQUEST_TIMEOUT))?;
+        let topics = metadata.topics().iter();
+        let count: usize = topics.map(|topic| topic.partitions().len()).sum();
+        if count == 0 {
+            return Err(KafkaError::MetadataFetch(
+                RDKafkaErrorCode::UnknownTopicOrPartition,
+            ));
+        }
+        let marks = self.request(|| committed::marks(client, source, count, REQUEST_TIMEOUT))?;
+        let mut timestamps = Vec::new();
+        for partition in expiry::unplaced(count, &marks) {
+            let log = self.watermarks(source, partition)?;
+            self.read_range(source, partition, log, |first| {
+                timestamps.push(Converter::default().record(first).timestamp);
+                ControlFlow::Break(())
+            })?;
+        }
+        Ok(timestamps)
+    }
+
+    fn watermarks(&self, topic: &TopicName, partition: Partition) -> KafkaResult<Range<Offset>> {
+        let LookupConsumer(client) = &self.uncommitted;
+        self.request(|| offsets::log(client, topic, partition, REQUEST_TIMEOUT))
+    }
+
+    /// Retries a request without a response, since the client may still be connecting.
+    fn request<T>(&self, send: impl Fn() -> KafkaResult<T>) -> KafkaResult<T> {
         let clock = MonotonicTimer::start();
         loop {
-            match offsets::log(client, topic, self.partition, REQUEST_TIMEOUT) {
+            match send() {
                 Err(error)
                     if is_unanswered(&error) && clock.elapsed() < LONG && (self.wanted)() =>
                 {
@@ -222,7 +254,7 @@ impl<'a> Pass<'a> {
         from: Offset,
         each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
     ) -> KafkaResult<()> {
-        let log = self.watermarks(topic)?;
+        let log = self.watermarks(topic, self.partition)?;
         self.read_range(topic, self.partition, from.max(log.start)..log.end, each)
     }
 
