@@ -15,6 +15,7 @@ use redrive_core::operator::wording::Wording;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_kafka::admin::return_topic::OriginCheck;
 use redrive_kafka::client::config::Isolation;
 use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::silence::Silence;
@@ -35,6 +36,7 @@ pub struct PipelineClient {
     pub(crate) read_warnings: ReadWarnings,
     /// The floor of the last failover, once it has been looked up.
     pub(crate) case_floor: OnceLock<Option<CaseFloor>>,
+    pub(crate) origin_check: Mutex<OriginCheck>,
 }
 
 impl PipelineClient {
@@ -55,6 +57,7 @@ impl PipelineClient {
             clocks,
             read_warnings: ReadWarnings::default(),
             case_floor: OnceLock::new(),
+            origin_check: Mutex::default(),
         })
     }
 

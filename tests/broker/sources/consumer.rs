@@ -136,6 +136,46 @@ fn a_share_group_failure_gets_its_payload_from_its_origin() {
     assert_eq!(scene.test.outputs().len(), 1);
 }
 
+/// Gives a group without members an offset in a topic.
+fn commit_start(group: &str, topic: &str) {
+    let mut offsets = TopicPartitionList::new();
+    offsets
+        .add_partition_offset(topic, 0, Offset::Offset(0))
+        .unwrap();
+    let client = Kafka::shared().group_client(group);
+    eventually("the group commits", || {
+        client.commit(&offsets, CommitMode::Sync).is_ok()
+    });
+}
+
+#[test]
+fn an_origin_that_the_consumer_does_not_read_is_neither_returned_nor_replayed() {
+    let scene = scene();
+    let group = scene.topic("group");
+    let [salaries, orders] = ["salaries", "orders"].map(|name| Kafka::shared().topic(name, 1));
+    commit_start(&group, scene.test.output());
+    commit_start(&group, &orders);
+    for topic in [&salaries, &orders] {
+        publish(topic, Some(b"v"), &[("own", "1")]);
+        let headers = [
+            ("__dlq.errors.topic", topic.as_str()),
+            ("__dlq.errors.partition", "0"),
+            ("__dlq.errors.offset", "0"),
+        ];
+        publish(&scene.topic("dlt"), None, &headers);
+    }
+    let text = scene.test.text.replace("'billing'", &format!("'{group}'"));
+    let (worker, _log) = Binary::run_captured(&text, 0);
+    assert_eq!(
+        dead_letter(&scene, "0#1").text("redrive-reason"),
+        "no-payload"
+    );
+    returned(&scene, 1);
+    run_command(&text, "dlq replay --all --ticket OPS-1 --yes", None);
+    assert_eq!(worker.end().code(), Some(0));
+    assert_eq!(scene.test.outputs().len(), 1);
+}
+
 /// Produces a record of the year 2023.
 fn publish_old(topic: &str) {
     let producer: BaseProducer = Kafka::shared().config().create().unwrap();

@@ -1,6 +1,7 @@
 //! Finds out which topics a team's own consumer reads, above all the one to which records are returned.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode::GroupAuthorizationFailed;
 
@@ -12,6 +13,11 @@ use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
+
+/// How long an origin's topic stays accepted or rejected. A rejection ends sooner, because the consumer
+/// may subscribe to the topic.
+const ACCEPTED_FOR: Duration = Duration::from_secs(60);
+const REJECTED_FOR: Duration = Duration::from_secs(5);
 
 /// Whether the group reads `return-to`, with a sentence for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +100,62 @@ impl ConsumerGroup {
 
     pub fn offset(&self, topic: &TopicName, partition: Partition) -> Option<Offset> {
         self.offsets.get(&(topic.clone(), partition)).copied()
+    }
+
+    /// Whether it reads other topics, but not this wanted one. A share group shows no topics at all.
+    fn excludes(&self, topic: &TopicName) -> Result<bool, String> {
+        let topics = self.topics();
+        if topics.contains(topic) {
+            Ok(false)
+        } else if self.members == AssignedTopics::Rebalancing {
+            Err("it is rebalancing".to_owned())
+        } else {
+            Ok(!topics.is_empty())
+        }
+    }
+}
+
+/// Checks the origins that failures name. Any producer of a failure topic can name any topic, and
+/// would get its records sent to `return-to` with redrive's ACLs.
+#[derive(Debug, Default)]
+pub struct OriginCheck {
+    /// Whether each recently named topic was rejected.
+    checked: BTreeMap<TopicName, (bool, MonotonicTimer)>,
+}
+
+impl OriginCheck {
+    /// Whether the consumer's group is known not to read `topic`. Without DESCRIBE on the group, it
+    /// never is.
+    pub fn rejects(
+        &mut self,
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        topic: &TopicName,
+    ) -> Result<bool, String> {
+        let return_to = pipeline.policy.return_to();
+        if return_to == Some(topic) {
+            return Ok(false);
+        }
+        self.checked.retain(|_, (is_rejected, age)| {
+            age.elapsed()
+                < if *is_rejected {
+                    REJECTED_FOR
+                } else {
+                    ACCEPTED_FOR
+                }
+        });
+        if let Some((is_rejected, _)) = self.checked.get(topic) {
+            return Ok(*is_rejected);
+        }
+        let is_wanted = |name: &TopicName| name == topic || Some(name) == return_to;
+        let is_rejected = ConsumerGroup::read(kafka, pipeline, is_wanted)
+            .and_then(|group| group.map_or(Ok(false), |group| group.excludes(topic)))
+            .map_err(|why| {
+                format!("cannot check that the consumer's group reads `{topic}`: {why}")
+            })?;
+        self.checked
+            .insert(topic.clone(), (is_rejected, MonotonicTimer::start()));
+        Ok(is_rejected)
     }
 }
 
@@ -179,6 +241,23 @@ mod tests {
                 &pipeline.replay.name,
             )
         });
+    }
+
+    #[test]
+    fn an_origin_is_rejected_only_if_the_group_is_seen_to_read_other_topics() {
+        let excludes = |members: AssignedTopics, committed: &[&str]| {
+            let at_start = |name: &&str| ((TopicName::new(name), Partition(0)), Offset(0));
+            let offsets = committed.iter().map(at_start).collect();
+            let group = ConsumerGroup { members, offsets };
+            group.excludes(&TopicName::new("orders")).ok()
+        };
+        let assigned = |name: &str| AssignedTopics::Known(BTreeSet::from([name.to_owned()]));
+        assert_eq!(excludes(assigned("orders"), &[]), Some(false));
+        assert_eq!(excludes(assigned("retry"), &["orders"]), Some(false));
+        assert_eq!(excludes(assigned("retry"), &[]), Some(true));
+        assert_eq!(excludes(AssignedTopics::NoMembers, &["retry"]), Some(true));
+        assert_eq!(excludes(AssignedTopics::NoMembers, &[]), Some(false));
+        assert_eq!(excludes(AssignedTopics::Rebalancing, &["retry"]), None);
     }
 
     #[test]

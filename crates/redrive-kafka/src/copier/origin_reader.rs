@@ -8,6 +8,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
 
 use super::Failure;
+use crate::admin::return_topic::OriginCheck;
 use crate::client::config;
 use crate::client::convert::{self, Converter};
 use crate::client::lookup::LookupConsumer;
@@ -44,6 +45,7 @@ pub(super) struct OriginReader {
     client: Option<(LookupConsumer, MonotonicTimer)>,
     cache: BTreeMap<Origin, Record>,
     cached_bytes: usize,
+    check: OriginCheck,
     /// The first and the last of the consecutive reads that have failed.
     outages: BTreeMap<Place, (Monotonic, Monotonic)>,
 }
@@ -64,7 +66,8 @@ impl OriginReader {
         let (first, last) = self.outages.get(&place).copied().unwrap_or((now, now));
         if last.since(first) >= PATIENCE {
             return Lookup::Done(Err(
-                "its partition is unavailable, or redrive lacks the ACL READ".to_owned(),
+                "its partition or the consumer's group is unavailable, or redrive lacks an ACL"
+                    .to_owned(),
             ));
         }
         match self.fetch(settings, origin) {
@@ -110,6 +113,12 @@ impl OriginReader {
         settings: &TransactorSettings,
         origin: &Origin,
     ) -> Result<Result<Record, &'static str>, Failure> {
+        let checked = self
+            .check
+            .rejects(&settings.kafka, &settings.pipeline, &origin.topic);
+        if checked.map_err(Failure::Other)? {
+            return Ok(Err("the consumer's group does not read its topic"));
+        }
         if self.cached_bytes >= CACHE_BYTES {
             self.clear_cache();
         }

@@ -9,6 +9,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
+use crate::lock::locked;
 use crate::ranges;
 use crate::record::header;
 use redrive_core::record::Record;
@@ -117,11 +118,20 @@ impl RecordReader<'_> {
             failure.distrust_origin();
         }
         if let Some(origin) = failure.wanted()
+            && !self.is_rejected(origin)?
             && let Some(found) = ranges::record_at(&self.client.logs, origin)?
         {
             failure.complete(Ok(found));
         }
         Ok(failure.not_copied.is_none().then_some(failure.record))
+    }
+
+    /// Whether a failure names a topic that the consumer does not read.
+    fn is_rejected(&self, origin: &Origin) -> Result<bool, DlqError> {
+        let client = self.client;
+        locked(&client.origin_check)
+            .rejects(&client.topology.kafka, &client.pipeline, &origin.topic)
+            .map_err(DlqError::Refused)
     }
 
     /// On a mirror, an offset of the old cluster can have another record of the same millisecond. A
