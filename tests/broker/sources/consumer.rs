@@ -276,3 +276,24 @@ fn a_live_source_is_refused_and_unread_returns_and_failures_are_problems() {
     assert_eq!(worker.end().code(), Some(0));
     assert_eq!(scene.test.outputs().len(), 2);
 }
+
+#[test]
+fn a_copied_topic_is_refused_once_the_consumer_reads_it() {
+    let scene = scene();
+    let group = scene.topic("group");
+    let live = scene.topic("live");
+    Kafka::shared().create(&live, 1, &[]);
+    publish(&live, Some(b"before"), &[]);
+    let text = scene.test.text.replace("'billing'", &format!("'{group}'"));
+    let (worker, log) = Binary::run_captured(&text, 0);
+    scene.test.await_outputs(1);
+    commit_start(&group, &live);
+    eventually("the worker refuses the topic", || {
+        log.contents().contains("its records are no failures")
+    });
+    publish(&live, Some(b"after"), &[]);
+    publish(&scene.topic("dlt"), Some(b"failure"), &[]);
+    scene.test.await_outputs(2);
+    assert_eq!(worker.end().code(), Some(0));
+    assert_eq!(scene.test.outputs().len(), 2);
+}

@@ -1,6 +1,7 @@
 //! Finds the source topics, and adopts those that are not copied yet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
@@ -14,6 +15,9 @@ use crate::restore::restorer::BackgroundResult;
 use crate::transaction::producer::TransactionCallError;
 use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::worker::copier::{Beginning, Listed, PartitionFacts, Plan, Trouble};
+
+/// How often the consumer's group is compared with the copied topics. Each check opens two clients.
+const LIVE_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The source topics in the cluster's metadata.
 #[derive(Default)]
@@ -46,6 +50,7 @@ impl Session<'_> {
         self.context
             .update_waits(|waits| waits.retain(|name, _| survey.listed.contains_key(name)));
         self.context.refusals.on_discovered(&survey.listed);
+        self.refuse_live_topics(survey.listed.keys());
         let mut due = self.copier.discover(survey.listed.clone(), now);
         due.retain(|name| !self.waits_for_size_limit(name));
         backlog::track(self.context, &self.copier, &mut self.lookup, true);
@@ -153,7 +158,11 @@ impl Session<'_> {
         let starts = start::resolve(self.fetches.consumer(), settings, &starting);
         // Topics that have offsets continue without their logs, as if those were offline.
         let mut logs = self.lookup.logs(settings, &places).unwrap_or_default();
-        let mut live = self.live_topics(due.iter().filter(|name| !known.contains(name)));
+        let mut live = self.live_topics(due.iter());
+        // A failed check does not stop a topic that has passed it before.
+        live.retain(|name, trouble| {
+            !known.contains(name) || matches!(trouble, Trouble::ReadByConsumer)
+        });
         let mut plans = Vec::new();
         for name in due {
             let facts = offsets::places(name, count(name)).map(|place| PartitionFacts {
@@ -183,14 +192,30 @@ impl Session<'_> {
         Ok(plans)
     }
 
-    /// The new topics that a glob matches, and that the team's own consumer reads or may read. It would
+    /// Stops copying the topics that the team's own consumer has begun to read.
+    fn refuse_live_topics<'a>(&mut self, listed: impl Iterator<Item = &'a TopicName>) {
+        let now = self.context.now();
+        if now < self.live_check_at {
+            return;
+        }
+        self.live_check_at = now.plus(LIVE_CHECK_INTERVAL);
+        let copied = listed.filter(|name| self.copier.positions(name).next().is_some());
+        let live = self.live_topics(copied);
+        for (name, trouble) in live {
+            if matches!(trouble, Trouble::ReadByConsumer) {
+                self.refuse(&name, &trouble);
+            }
+        }
+    }
+
+    /// Those of `topics` that a glob matches, and that the team's own consumer reads or may read. It would
     /// get each of their records twice.
     fn live_topics<'a>(
         &self,
-        new: impl Iterator<Item = &'a TopicName>,
+        topics: impl Iterator<Item = &'a TopicName>,
     ) -> BTreeMap<TopicName, Trouble> {
         let settings = &self.context.settings;
-        let mut names = BTreeSet::from_iter(new.cloned());
+        let mut names = BTreeSet::from_iter(topics.cloned());
         names.retain(|name| self.context.sources.matches_by_glob(name.as_str()));
         if names.is_empty() {
             return BTreeMap::new();

@@ -45,6 +45,7 @@ pub(super) struct Session<'a> {
     /// Whether each topic of the cluster is a source. Matching takes long with a long list.
     pub(super) matches: BTreeMap<TopicName, bool>,
     pub(super) discover_at: Monotonic,
+    pub(super) live_check_at: Monotonic,
     pub(super) ending: CancelFlag,
     input: Vec<Place>,
 }
@@ -119,6 +120,7 @@ impl<'a> Session<'a> {
             seen: BTreeMap::new(),
             matches: BTreeMap::new(),
             discover_at: now,
+            live_check_at: now,
             ending,
             input,
         })
