@@ -611,7 +611,8 @@ impl Copier {
         }
         let exists = |name: &str| self.listed.contains_key(&TopicName::new(name));
         let list = &self.settings.sources.list;
-        let mark = list_mark::write(list, with(Beginning::Start), &self.idle, exists, limit);
+        let idle = self.idle.preferring(&self.listed);
+        let mark = list_mark::write(list, with(Beginning::Start), &idle, exists, limit);
         Some(mark.or_else(previous).unwrap_or_else(list_mark::empty))
     }
 }

@@ -9,12 +9,12 @@
 //! list has only the names of missing topics, and a very long one ends after `idle`. A last word
 //! `grown=<hash>:<first count>[:<partitioner>],…` takes the room that is left.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::CopyMark;
+use super::{CopyMark, Listed};
 use crate::config::options::METADATA_BYTES;
 use crate::config::sources::{TopicList, TopicPattern};
 use crate::record::position::{Partition, TopicId, TopicName};
@@ -85,6 +85,19 @@ impl IdleTopics {
             self.0.extend(key);
         }
         self.0.len() != before
+    }
+
+    /// If not all can be stored, moves the listed topics to the end. The others are probably deleted.
+    pub(super) fn preferring(&self, listed: &BTreeMap<TopicName, Listed>) -> Self {
+        let mut keys = self.0.clone();
+        if keys.len() > MOST_IDLE {
+            let existing = listed
+                .iter()
+                .filter_map(|(name, topic)| topic_key(name, topic.id));
+            let existing: BTreeSet<_> = existing.collect();
+            keys.sort_by_key(|key| existing.contains(key));
+        }
+        Self(keys)
     }
 }
 

@@ -384,6 +384,27 @@ fn a_topic_that_was_invisible_until_its_offsets_expired_waits_unless_it_was_recr
 }
 
 #[test]
+fn deleted_topics_do_not_make_a_topic_with_expired_offsets_look_new() {
+    let mut world = World::of(&["*"]);
+    world.run();
+    world.set("a", &[2]);
+    world.run();
+    world.logs.clear();
+    world.run();
+    world.offsets.remove(&(name("a"), Partition(0)));
+    world.set("a", &[2]);
+    for number in 0..40 {
+        world.set(&format!("short-lived-{number}"), &[0]);
+    }
+    world.run();
+    world.logs.retain(|topic, _| topic.as_str() == "a");
+    world.run();
+    world.copier = None;
+    world.run();
+    assert_eq!(world.copied("a"), [(0, 0), (0, 1)]);
+}
+
+#[test]
 fn the_start_is_stored_once_every_topic_of_the_list_has_offsets() {
     let progress = |world: &World| {
         let mark = world.offsets.get(&(name("input"), LIST_PARTITION));
