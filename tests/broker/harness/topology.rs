@@ -1,5 +1,6 @@
 //! Builds a single-pipeline topology for a test and creates its topics.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -42,7 +43,8 @@ pub(crate) struct TopologyBuilder {
     retry: Vec<String>,
     /// Further keys of the pipeline.
     keys: Vec<String>,
-    topic_prefix: String,
+    /// The keys of `topics`.
+    topics: BTreeMap<&'static str, String>,
     /// The keys of `order`.
     order: String,
     properties: Vec<String>,
@@ -75,7 +77,7 @@ impl TopologyBuilder {
             tiers: Vec::new(),
             retry: Vec::new(),
             keys: Vec::new(),
-            topic_prefix: String::new(),
+            topics: BTreeMap::new(),
             order: String::new(),
             properties: Vec::new(),
             registry: String::new(),
@@ -245,7 +247,12 @@ impl TopologyBuilder {
     }
 
     pub(crate) fn topic_prefix(mut self, prefix: &str) -> Self {
-        prefix.clone_into(&mut self.topic_prefix);
+        self.topics.insert("prefix", prefix.to_owned());
+        self
+    }
+
+    pub(crate) fn tier_retention(mut self, age: &str) -> Self {
+        self.topics.insert("tier-retention", age.to_owned());
         self
     }
 
@@ -296,8 +303,8 @@ impl TopologyBuilder {
         } else {
             (format!("source = {:?}", self.source_topic()), String::new())
         };
-        if !self.topic_prefix.is_empty() {
-            topics += &format!("prefix = {:?}\n", self.topic_prefix);
+        for (key, value) in &self.topics {
+            topics += &format!("{key} = {value:?}\n");
         }
         let passthrough = || format!("passthrough = {{ fail = [{}] }}", self.fail.join(", "));
         let handler = self.handler.clone().unwrap_or_else(passthrough);

@@ -116,7 +116,7 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
 fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]);
-    let test = TestPipeline::on(kafka, &draft.key("topics.tier-retention", "'7d'"));
+    let test = TestPipeline::on(kafka, &draft.tier_retention("7d"));
     let short = test.tier(0);
     let long = test.tier(1);
     let mut model = LogModel::of(&test);

@@ -40,7 +40,7 @@ impl Run {
             .fail("down", None, "transient")
             .fail("bad", None, "permanent")
             .key("limits.rate", "'50/s'")
-            .key("topics.tier-retention", "'7d'")
+            .tier_retention("7d")
             .key("dead-letter.retention", "'14d'")
             .property("statistics.interval.ms", "'500'")
             .listen(probes.address());
