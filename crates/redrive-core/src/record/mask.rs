@@ -10,6 +10,7 @@ use crate::record::{Header, HeaderName};
 use crate::text::invisible::without_bom;
 
 mod credentials;
+mod encoded;
 mod fields;
 mod forms;
 mod malformed;
@@ -48,6 +49,10 @@ pub struct Secrets {
     /// The value may have masked fields that cannot be located, as in malformed JSON.
     is_incomplete: bool,
 }
+
+/// The secrets of several records in one text, so that a word is found with one search.
+#[derive(Debug)]
+pub(crate) struct SecretParts(String);
 
 impl Mask {
     /// Whether a header is masked.
@@ -219,9 +224,11 @@ impl Secrets {
     #[must_use]
     pub fn with_quoted(&self, others: &[Self], text: &str) -> Self {
         let others = others.iter().flat_map(|other| &other.texts);
+        let encoded = encoded::quoting(text, &others);
         let quoted: BTreeSet<_> = others.filter(|secret| quotes(text, secret)).collect();
+        let texts = self.texts.iter().chain(quoted).cloned().chain(encoded);
         Self {
-            texts: longest_first(self.texts.iter().chain(quoted).cloned().collect()),
+            texts: longest_first(texts.collect()),
             written: self.written.clone(),
             is_incomplete: self.is_incomplete,
         }
@@ -234,27 +241,26 @@ impl Secrets {
 
     /// Redacts the secrets in a handler's error text.
     ///
-    /// Unlike [`Self::scrub`], this also finds a secret that is truncated or partly quoted. It also
-    /// finds quotes from the raw value: with escapes, with more digits than a number holds, or from
-    /// a value that is not JSON.
+    /// Unlike [`Self::scrub`], this also finds a secret that is truncated, partly quoted, or in hex
+    /// or base64. It also finds quotes from the raw value: with escapes, with more digits than a
+    /// number holds, or from a value that is not JSON.
     pub fn scrub_cut(&self, text: String) -> String {
         if self.texts.is_empty() && self.written.is_none() {
             return text;
         }
-        let text = self.without(text, |secret, end| {
+        let mut texts = encoded::quoting(&text, &self.texts.iter());
+        texts.extend_from_slice(&self.texts);
+        let with_encoded = Self {
+            texts: longest_first(texts),
+            ..Self::default()
+        };
+        let text = with_encoded.without(text, |secret, end| {
             end.len() > HARMLESS && secret.starts_with(end)
         });
-        let compact: Vec<String> = self.texts.iter().map(|secret| compact(secret)).collect();
-        let kept = |piece| {
-            let word = str::trim_end_matches(piece, is_separator);
-            let is_secret =
-                is_part_of(word, &compact) || self.is_quoted_from_value(word, word != piece);
-            [
-                if is_secret { MASKED } else { word },
-                str::strip_prefix(piece, word).unwrap_or_default(),
-            ]
-        };
-        text.split_inclusive(is_separator).flat_map(kept).collect()
+        let parts = SecretParts::of(std::slice::from_ref(self));
+        without_words(&text, |word, is_whole| {
+            parts.has(word) || self.is_quoted_from_value(word, is_whole)
+        })
     }
 
     /// Returns whether `word` occurs in the value, and only in masked fields. Only the last word of
@@ -325,6 +331,29 @@ impl Secrets {
     }
 }
 
+impl SecretParts {
+    pub(crate) fn of(records: &[Secrets]) -> Self {
+        let secrets = records.iter().flat_map(|record| &record.texts);
+        let compacted: Vec<String> = secrets.map(|secret| compact(secret)).collect();
+        Self(compacted.join(" "))
+    }
+
+    /// Redacts the words of `text` that are part of a secret.
+    pub(crate) fn scrub(&self, text: &str) -> String {
+        without_words(text, |word, _| self.has(word))
+    }
+
+    /// Returns whether `word` is part of a secret and too long to match by chance.
+    fn has(&self, word: &str) -> bool {
+        let shortest = if word.contains(|letter: char| letter.is_ascii_digit()) {
+            4
+        } else {
+            8
+        };
+        word.len() >= shortest && self.0.contains(&word.to_lowercase())
+    }
+}
+
 fn contains(text: &str, secret: &str) -> bool {
     if secret.len() < SHORTEST_IN_ANY_CASE {
         text.contains(secret)
@@ -378,17 +407,19 @@ fn compact(text: &str) -> String {
     text.replace(is_separator, "").to_lowercase()
 }
 
-/// Returns whether `word` is part of a secret and too long to match by chance.
-fn is_part_of(word: &str, compact_secrets: &[String]) -> bool {
-    let shortest = if word.contains(|letter: char| letter.is_ascii_digit()) {
-        4
-    } else {
-        8
-    };
-    word.len() >= shortest && {
-        let word = word.to_lowercase();
-        compact_secrets.iter().any(|secret| secret.contains(&word))
+/// `is_secret` gets each word, and whether a separator follows it.
+fn without_words(text: &str, is_secret: impl Fn(&str, bool) -> bool) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for piece in text.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator);
+        shown.push_str(if is_secret(word, word != piece) {
+            MASKED
+        } else {
+            word
+        });
+        shown.push_str(piece.strip_prefix(word).unwrap_or_default());
     }
+    shown
 }
 
 /// The parser rejects nesting deeper than 128 levels. A byte order mark is ignored, as it is when a
@@ -613,6 +644,31 @@ mod tests {
                     .0
                     .secrets(None, &headers)
                     .scrub_cut(detail.to_owned()),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_secret_in_hex_or_base64_is_redacted_in_an_error_text() {
+        let (mask, own) = mask();
+        let others = [mask.secrets(Some(br#"{"card":"ann@shop.example"}"#), &[])];
+        for (text, expected) in [
+            (
+                "key 0x616E6E4073686F702E6578616D706C65 exists",
+                "key 0x*** exists",
+            ),
+            ("key YW5uQHNob3AuZXhhbXBsZQ== exists", "key ***== exists"),
+            ("body eyJjYXJkIjoiYW5uQHNob3AuZXhhbXBsZSJ9.", "body ***."),
+            ("body eyJjYXJkIjoiYW5uQHNob", "body ***"),
+            (
+                "trace 4bf92f3577b34da6 failed",
+                "trace 4bf92f3577b34da6 failed",
+            ),
+        ] {
+            assert_eq!(others[0].scrub_cut(text.to_owned()), expected);
+            assert_eq!(
+                own.with_quoted(&others, text).scrub_cut(text.to_owned()),
                 expected
             );
         }

@@ -1,29 +1,42 @@
 //! Redacts the errors of a batch, which may quote any of its records.
 
 use super::{Redacted, Redactor};
-use crate::record::mask::Secrets;
+use crate::record::mask::{SecretParts, Secrets};
 
 /// The masked contents of the records of a batch, in order.
 #[derive(Debug)]
-pub struct BatchRedactor(Vec<Secrets>);
+pub struct BatchRedactor {
+    records: Vec<Secrets>,
+    parts: SecretParts,
+}
 
 impl BatchRedactor {
     pub fn new(records: impl Iterator<Item = Redactor>) -> Self {
-        Self(records.map(|record| record.secrets).collect())
+        let records: Vec<_> = records.map(|record| record.secrets).collect();
+        let parts = SecretParts::of(&records);
+        Self { records, parts }
     }
 
     /// The error message of the whole batch.
     pub fn detail(&self, text: &str) -> Redacted {
-        let quoted = Secrets::default().with_quoted(&self.0, text);
+        let quoted = Secrets::default().with_quoted(&self.records, text);
         let text = quoted.scrub_cut(text.to_owned());
-        Redacted(self.0.iter().fold(text, |text, own| own.scrub_cut(text)))
+        Redacted(
+            self.records
+                .iter()
+                .fold(text, |text, own| own.scrub_cut(text)),
+        )
     }
 
     /// The error message of the record at `index`.
     pub fn detail_of(&self, index: usize, text: &str) -> Redacted {
-        // Searching for partial quotes of every record would take minutes in the largest batch.
-        self.0.get(index).map_or_else(Redacted::masked, |own| {
-            Redacted(own.with_quoted(&self.0, text).scrub_cut(text.to_owned()))
-        })
+        self.records
+            .get(index)
+            .map_or_else(Redacted::masked, |own| {
+                let text = own
+                    .with_quoted(&self.records, text)
+                    .scrub_cut(text.to_owned());
+                Redacted(self.parts.scrub(&text))
+            })
     }
 }

@@ -260,3 +260,14 @@ fn a_note_loses_the_masked_fields_of_all_its_records() {
     }
     assert_eq!(note.finish().as_str(), "*** is ***, sum 12");
 }
+
+#[test]
+fn the_detail_of_a_result_hides_parts_of_another_record_of_the_batch() {
+    let values = [
+        r#"{"email":"bob@mail.test"}"#,
+        r#"{"email":"ann1984@warehouse.example"}"#,
+    ];
+    let batch = BatchRedactor::new(values.into_iter().map(|value| redactor("k", Some(value))));
+    let detail = batch.detail_of(0, "user ANN1984 of Warehouse exists");
+    assert_eq!(detail.as_str(), "user *** of *** exists");
+}
