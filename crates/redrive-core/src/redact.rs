@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 
 use crate::config::policy::{Policy, Source};
 use crate::config::tenant::Tenant;
+use crate::failure::outcome::{Cause, Failure};
 use crate::record::case_id::CaseId;
 use crate::record::envelope::Envelope;
 use crate::record::filter::RecordPart;
@@ -258,6 +259,12 @@ impl Redactor {
         Redacted(self.credentials.scrub_cut(text))
     }
 
+    /// Removes a `Redrive-Reason` that quotes a masked field, so that the status becomes the reason.
+    /// Reasons are metric labels, and are shown to everyone.
+    pub fn clear_reason(&self, failure: &mut Failure) {
+        clear_reason(failure, |name| self.secrets.are_in_slug(name));
+    }
+
     /// What an operator has written about the record.
     pub fn note(&self, text: &str) -> Redacted {
         if self.is_blind {
@@ -505,6 +512,12 @@ pub fn shown_version(version: Version, is_masked: bool) -> Redacted {
         Redacted::masked()
     } else {
         Redacted(version.to_string())
+    }
+}
+
+fn clear_reason(failure: &mut Failure, is_quote: impl FnOnce(&str) -> bool) {
+    if let Cause::Status { reason, .. } = &mut failure.cause {
+        reason.take_if(|name| is_quote(name.as_str()));
     }
 }
 

@@ -45,7 +45,6 @@ pub(crate) struct HandlerCalls {
     runtime: Handle,
     messages: Sender<WorkerMessage>,
     recorder: Recorder,
-    mask: Arc<Mask>,
     running: HashMap<DeliveryId, RunningCall>,
     batches: BTreeMap<BatchId, batch::RunningBatch>,
 }
@@ -91,7 +90,11 @@ impl HandlerCalls {
         clock: Clock,
         mask: Mask,
     ) -> io::Result<Self> {
-        let recorder = Recorder { telemetry, clock };
+        let recorder = Recorder {
+            telemetry,
+            clock,
+            mask: Arc::new(mask),
+        };
         let (runtime, executor) = match runs_on {
             RunsOn::Runtime(runtime) => {
                 let caller = handler.caller();
@@ -113,7 +116,6 @@ impl HandlerCalls {
             runtime,
             messages,
             recorder,
-            mask: Arc::new(mask),
             running: HashMap::new(),
             batches: BTreeMap::new(),
         })
@@ -184,10 +186,16 @@ impl HandlerCalls {
         let id = delivery.id;
         let messages = self.messages.clone();
         let span = self.span(CallKind::Verification, &mut delivery);
+        let mask = Arc::clone(&self.recorder.mask);
         let call = self.handler.verify(delivery.clone());
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut result = call.await;
+            if let VerifyResult::NoAnswer(failure)
+            | VerifyResult::Applied(Outcome::Failed(failure)) = &mut result
+            {
+                execution::clear_reason(failure, &delivery.envelope, encoder.as_deref(), &mask);
+            }
             encoder
                 .iter()
                 .for_each(|encoder| encoder.verified(&mut result));

@@ -197,6 +197,15 @@ impl Secrets {
         }
     }
 
+    /// The secrets of several records.
+    pub(crate) fn of_all(records: &[Self]) -> Self {
+        let texts = records.iter().flat_map(|record| &record.texts);
+        Self {
+            texts: longest_first(texts.cloned().collect()),
+            ..Self::default()
+        }
+    }
+
     /// Whether the record may have further masked contents, which are unknown.
     pub(crate) const fn is_incomplete(&self) -> bool {
         self.is_incomplete
@@ -207,6 +216,24 @@ impl Secrets {
         self.texts
             .iter()
             .any(|secret| has_words(secret, name) || has_words(name, secret))
+    }
+
+    /// Whether a slug such as `unknown-ann-lee` has a secret, or a part of one. A slug has lost the
+    /// letter case and the separators of what it quotes.
+    pub(crate) fn are_in_slug(&self, slug: &str) -> bool {
+        let letters = compact(slug);
+        let words = || slug.split(is_separator);
+        let is_quoted = |secret: String| {
+            secret.len() >= SHORTEST_OVERLAP && letters.contains(&secret)
+                || secret.len() > HARMLESS && words().any(|word| word == secret)
+        };
+        let parts = SecretParts::of(std::slice::from_ref(self));
+        self.texts
+            .iter()
+            .map(|secret| compact(secret))
+            .any(is_quoted)
+            || words().any(|word| parts.has(word))
+            || !encoded::quoting(slug, &self.texts.iter()).is_empty()
     }
 
     /// Adds the secrets of another part of the same record, such as its decoded key.

@@ -1,6 +1,9 @@
 //! Redacts the errors of a batch, which may quote any of its records.
 
-use super::{Redacted, Redactor};
+use std::collections::BTreeMap;
+
+use super::{Redacted, Redactor, clear_reason};
+use crate::failure::outcome::Failure;
 use crate::record::mask::{SecretParts, Secrets};
 
 /// The masked contents of the records of a batch, in order.
@@ -8,13 +11,33 @@ use crate::record::mask::{SecretParts, Secrets};
 pub struct BatchRedactor {
     records: Vec<Secrets>,
     parts: SecretParts,
+    /// The secrets of all records.
+    all: Secrets,
 }
 
 impl BatchRedactor {
     pub fn new(records: impl Iterator<Item = Redactor>) -> Self {
         let records: Vec<_> = records.map(|record| record.secrets).collect();
         let parts = SecretParts::of(&records);
-        Self { records, parts }
+        let all = Secrets::of_all(&records);
+        Self {
+            records,
+            parts,
+            all,
+        }
+    }
+
+    /// Like [`Redactor::clear_reason`], for the masked fields of all records. Each distinct reason is
+    /// searched once, because the results of a batch share few reasons.
+    pub fn clear_reasons<'a>(&self, failures: impl IntoIterator<Item = &'a mut Failure>) {
+        let mut is_quote = BTreeMap::new();
+        for failure in failures {
+            clear_reason(failure, |name| {
+                *is_quote
+                    .entry(name.to_owned())
+                    .or_insert_with(|| self.all.are_in_slug(name))
+            });
+        }
     }
 
     /// The error message of the whole batch.

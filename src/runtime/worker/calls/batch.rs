@@ -13,7 +13,7 @@ use redrive_codec::{NoCall, OutputEncoder};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::Partition;
-use redrive_core::redact::{BatchRedactor, Redactor};
+use redrive_core::redact::BatchRedactor;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::worker::event::Delivery;
@@ -28,17 +28,6 @@ pub(super) struct RunningBatch {
     pub(super) partitions: BTreeSet<Partition>,
     pub(super) began: Monotonic,
     _cancel: oneshot::Sender<()>,
-}
-
-impl Execution {
-    fn redactor(&self, mask: &Mask) -> Redactor {
-        let envelope = &self.delivery.envelope;
-        let decoded = self
-            .encoder
-            .as_ref()
-            .and_then(|encoder| encoder.redactor(&envelope.foreign));
-        decoded.unwrap_or_else(|| Redactor::for_envelope(envelope, mask))
-    }
 }
 
 impl HandlerCalls {
@@ -64,7 +53,7 @@ impl HandlerCalls {
         let handler = self.handler.clone();
         let messages = self.messages.clone();
         let recorder = self.recorder.clone();
-        let mask = Arc::clone(&self.mask);
+        let mask = Arc::clone(&recorder.mask);
         let (cancel, cancelled) = oneshot::channel();
         self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
@@ -95,9 +84,7 @@ impl HandlerCalls {
                 ),
             };
             let ended = members.into_iter().zip(results);
-            outcomes.extend(
-                ended.map(|(member, outcome)| member.end_at(now, outcome, &recorder.telemetry)),
-            );
+            outcomes.extend(ended.map(|(member, outcome)| member.end_at(now, outcome, &recorder)));
             // If the worker has stopped, the next owners deliver the records again.
             let _ = messages.send(WorkerMessage::BatchEnded(BatchResult {
                 id,
@@ -131,6 +118,7 @@ fn cut() -> Outcome {
 fn masked(mut failure: Failure, members: &[Execution], mask: &Mask) -> Outcome {
     let redactor = BatchRedactor::new(members.iter().map(|member| member.redactor(mask)));
     failure.detail = redactor.detail(&failure.detail).into();
+    redactor.clear_reasons([&mut failure]);
     // This withholds the detail if a value cannot be searched.
     for encoder in members.iter().filter_map(|member| member.encoder.as_ref()) {
         encoder.scrub(&mut failure);
@@ -153,6 +141,10 @@ fn masked_results(mut results: Vec<Outcome>, members: &[Execution], mask: &Mask)
             *detail = redactor.detail_of(index, detail).into();
         }
     }
+    redactor.clear_reasons(results.iter_mut().filter_map(|result| match result {
+        Outcome::Failed(failure) => Some(failure),
+        Outcome::Done(_) => None,
+    }));
     results
 }
 

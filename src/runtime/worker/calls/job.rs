@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::execution::clear_reason;
 use super::{HandlerCalls, RunningCall};
 use crate::runtime::jobs;
 use crate::runtime::panic::AbortOnPanic;
@@ -34,11 +35,18 @@ impl HandlerCalls {
             event::delivery::started(&telemetry, &delivery);
             self.span(CallKind::Execution, &mut delivery)
         };
+        let mask = Arc::clone(&self.recorder.mask);
         let began = clock.mono();
         let call = call_job(self.handler.clone(), delivery.clone(), poll);
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut status = call.await;
+            if let JobStatus::Ended(Outcome::Failed(failure))
+            | JobStatus::NotFound(failure)
+            | JobStatus::NoAnswer(failure) = &mut status
+            {
+                clear_reason(failure, &delivery.envelope, encoder.as_deref(), &mask);
+            }
             jobs::finish(&mut status, encoder.as_deref(), &delivery.envelope);
             if !is_poll {
                 let outcome = outcome_of_call(&status);

@@ -152,3 +152,50 @@ fn a_quoted_header_is_masked_whole_even_if_it_resembles_that_of_another_record()
     assert_eq!(masked_results(results, &members, &mask)[0], expected);
     assert_eq!(masked(quoting, &members, &mask), expected);
 }
+
+fn named(reason: &'static str) -> Failure {
+    let cause = Cause::Status {
+        status: 409,
+        reason: Some(ReasonName::from_static(reason)),
+        code: None,
+        headers: Vec::new(),
+    };
+    Failure::new(cause, "conflict")
+}
+
+fn execution_of(email: &str) -> Execution {
+    let value = format!(r#"{{"email": "{email}"}}"#);
+    Execution {
+        delivery: Delivery::builder().value(value).build(),
+        encoder: None,
+        span: None,
+        began: Monotonic::default(),
+    }
+}
+
+#[test]
+fn a_reason_that_quotes_a_masked_field_is_replaced_by_the_status() {
+    let fixture = Fixture::new();
+    let ended = |reason| {
+        let outcome = Outcome::Failed(named(reason));
+        execution_of("Ann@shop.example")
+            .end(outcome, &fixture.calls.recorder)
+            .1
+    };
+    let unnamed = Failure::new(Cause::status(409), "conflict");
+    assert_eq!(ended("taken-ann-shop-example"), Outcome::Failed(unnamed));
+    assert_eq!(ended("email-taken"), Outcome::Failed(named("email-taken")));
+}
+
+#[test]
+fn a_reason_does_not_quote_a_masked_field_of_another_record() {
+    let fixture = Fixture::new();
+    let mask = &fixture.calls.recorder.mask;
+    let members = ["bob@mail.test", "ann@shop.example"].map(execution_of);
+    let quoting = named("taken-ann-shop-example");
+    let expected = Outcome::Failed(Failure::new(Cause::status(409), "conflict"));
+
+    let results = vec![Outcome::Failed(quoting.clone()), Outcome::done()];
+    assert_eq!(masked_results(results, &members, mask)[0], expected);
+    assert_eq!(masked(quoting, &members, mask), expected);
+}

@@ -36,6 +36,7 @@ impl Fixture {
         let text = include_str!("../../../../../topology/minimal.toml");
         let pipelines = Topology::compile(text, "", &Process).unwrap().pipelines;
         let recorder = Recorder {
+            mask: Arc::default(),
             telemetry: Telemetry::for_worker(&Metrics::new("shop"), &pipelines[0], 0).into(),
             clock: Clock::start(),
         };
