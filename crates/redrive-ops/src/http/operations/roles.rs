@@ -2,6 +2,7 @@
 
 use crate::dlq::filter::FilterArgs;
 use crate::http::operations::tokens::Role;
+use redrive_core::operator::case::CaseId;
 use redrive_core::record::mask::Mask;
 use redrive_core::redact::{Redacted, Redaction, Redactor};
 
@@ -50,23 +51,26 @@ pub(super) fn filter_for_role(role: Role, filter: &FilterArgs, mask: &Mask) -> V
 }
 
 /// The role that a condition requires, and its name. A match reveals the value, so filtering
-/// requires the role that may see it.
+/// requires the role that may see it. A key, an id, a tenant or any header may repeat a masked field.
 fn role_to_filter_by(term: &str, value: &str, mask: &Mask) -> Option<(Role, String)> {
     match term {
         "header" => {
             let name = value.split_once('=').map_or(value, |(name, _)| name);
             Some((
-                if mask.hides(name) {
-                    Role::Admin
-                } else {
+                if mask.is_empty() {
                     Role::Operator
+                } else {
+                    Role::Admin
                 },
                 format!("header={name:.64}"),
             ))
         }
-        // Each may contain a masked field.
-        "key" | "tenant" | "event-id" | "operation-id" | "version" if *mask != Mask::default() => {
+        // A search passes its text as `key`, and a case id is only a position.
+        "key" if !mask.is_empty() && value.parse::<CaseId>().is_ok() => {
             Some((Role::Operator, term.to_owned()))
+        }
+        "key" | "tenant" | "event-id" | "operation-id" | "version" if !mask.is_empty() => {
+            Some((Role::Admin, term.to_owned()))
         }
         _ => None,
     }
