@@ -216,11 +216,14 @@ impl<'a> Pass<'a> {
     ) -> Result<Vec<OldRecords>, OpsError> {
         let young = self.younger(logs, renewal_age(finished, lifetime))?;
         let recent = self.younger(logs, finished)?;
+        let limit = lifetime.and_then(Lifetime::limit);
+        let deleted_before = limit.map_or(Timestamp::from_millis(0), |limit| self.now.minus(limit));
         let all = logs.iter().zip(young).zip(recent);
         let old = all.map(|((log, young), recent)| OldRecords {
             log: log.clone(),
             due_to: young.from,
             expired_to: recent.from.min(young.from),
+            deleted_before,
         });
         Ok(old.collect())
     }
@@ -270,6 +273,8 @@ struct OldRecords {
     due_to: Offset,
     /// The records before this offset are deleted afterwards.
     expired_to: Offset,
+    /// The brokers may delete the records before this time at any moment.
+    deleted_before: Timestamp,
 }
 
 /// Half of a limited retention leaves the other half for an outage of the workers.

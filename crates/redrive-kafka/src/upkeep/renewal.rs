@@ -15,7 +15,6 @@ use crate::reader::range_reader::RangeReader;
 use crate::task_reader::case_loader::read_cases;
 use redrive_core::operator::case::{Case, CaseId, CaseIndex, EntryRenewal, LetterRenewal, case_of};
 use redrive_core::record::Record;
-use redrive_core::record::headers::renewed;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -80,7 +79,10 @@ impl<'a> Renewer<'a> {
             })?;
         }
         let log = &letters.log;
-        let mut renewal = LetterRenewal::new(letters.due_to);
+        let mut renewal = LetterRenewal::new(
+            letters.due_to,
+            letters.deleted_before.min(entries.deleted_before),
+        );
         self.logs.read(slice::from_ref(log), |partition, letter| {
             if !renewal.needs(letter.offset) {
                 return ControlFlow::Break(());
@@ -91,7 +93,7 @@ impl<'a> Renewer<'a> {
             ControlFlow::Continue(())
         })?;
         self.copy(log, renewal.into_offsets(), |letter| {
-            renewed::copy(letter, now)
+            LetterRenewal::copy(&log.topic, log.partition, letter, now)
         })
     }
 

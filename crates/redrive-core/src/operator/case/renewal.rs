@@ -7,17 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Case, CaseId, CaseIndex, CasePlacement, Step};
+use super::{Case, CaseId, CaseIndex, CasePlacement, Step, case_of};
 use crate::config::policy::{OrderKey, Policy};
 use crate::record::Record;
 use crate::record::headers::renewed;
-use crate::record::position::Offset;
+use crate::record::position::{Offset, Partition, TopicName};
 use crate::time::Timestamp;
 
 /// Selects the dead letters of one partition that need a copy.
 #[derive(Debug)]
 pub struct LetterRenewal {
     young_from: Offset,
+    expired_before: Timestamp,
     due: BTreeMap<(CaseId, Timestamp), Offset>,
 }
 
@@ -38,20 +39,26 @@ pub struct OpenKeys {
 }
 
 impl LetterRenewal {
-    /// The dead letters before `young_from` are old.
-    pub const fn new(young_from: Offset) -> Self {
+    /// The dead letters before `young_from` are old. Those stored before `expired_before` are past the
+    /// retention of both their topic and the cases topic.
+    pub const fn new(young_from: Offset, expired_before: Timestamp) -> Self {
         Self {
             young_from,
+            expired_before,
             due: BTreeMap::new(),
         }
     }
 
-    /// Takes the next dead letter. One without a known case may be open, so it is kept.
+    /// Takes the next dead letter. One without a known case may be open, so it is kept. Unless it has
+    /// expired: the brokers have then only deleted the steps of its case sooner.
     pub fn take(&mut self, id: CaseId, letter: &Record, case: Option<&Case>) {
         let identity = (id, renewed::written_at(letter));
+        let may_be_open = case.map_or(letter.timestamp >= self.expired_before, |case| {
+            !case.state.is_finished()
+        });
         if letter.offset >= self.young_from {
             self.due.remove(&identity);
-        } else if case.is_none_or(|case| !case.state.is_finished()) {
+        } else if may_be_open {
             self.due.insert(identity, letter.offset);
         }
     }
@@ -63,6 +70,17 @@ impl LetterRenewal {
 
     pub fn into_offsets(self) -> BTreeSet<Offset> {
         self.due.into_values().collect()
+    }
+
+    /// The copy of a dead letter of this partition. It has the same case.
+    pub fn copy(topic: &TopicName, on: Partition, letter: Record, now: Timestamp) -> Record {
+        let id = case_of(topic, on, &letter);
+        let mut copy = renewed::copy(letter, now);
+        // The case of another producer's record is named after its offset.
+        if id.origin.topic == *topic {
+            renewed::set_case(&mut copy, &id);
+        }
+        copy
     }
 }
 
@@ -146,7 +164,6 @@ mod tests {
     use super::*;
     use crate::config::policy::DeadLetterPolicy;
     use crate::operator::case::{CaseChangeInfo, State};
-    use crate::record::position::Partition;
 
     const OPENED: Timestamp = Timestamp::from_millis(60_000);
     const LATER: Timestamp = Timestamp::from_millis(9_000_000_000);
@@ -212,7 +229,7 @@ mod tests {
 
     #[test]
     fn an_old_dead_letter_is_copied_unless_its_case_is_finished_or_it_has_a_young_copy() {
-        let mut renewal = LetterRenewal::new(Offset(10));
+        let mut renewal = LetterRenewal::new(Offset(10), OPENED);
         let states = [
             State::Open,
             State::Recovered,
@@ -230,6 +247,28 @@ mod tests {
             renewal.into_offsets(),
             BTreeSet::from([0, 2, 5].map(Offset))
         );
+    }
+
+    #[test]
+    fn an_expired_dead_letter_is_copied_only_if_its_case_is_known_to_be_unfinished() {
+        let mut renewal = LetterRenewal::new(Offset(10), LATER);
+        renewal.take(id(0), &letter(0), None);
+        renewal.take(id(1), &letter(1), Some(&case(1, State::Open)));
+        assert_eq!(renewal.into_offsets(), BTreeSet::from([Offset(1)]));
+    }
+
+    #[test]
+    fn a_record_without_headers_is_copied_once() {
+        let topic = TopicName::new("dlq");
+        let copy = Record {
+            offset: Offset(10),
+            ..LetterRenewal::copy(&topic, TASK, letter(0), LATER)
+        };
+        let mut renewal = LetterRenewal::new(Offset(10), OPENED);
+        for letter in [letter(0), copy] {
+            renewal.take(case_of(&topic, TASK, &letter), &letter, None);
+        }
+        assert_eq!(renewal.into_offsets(), BTreeSet::new());
     }
 
     #[test]

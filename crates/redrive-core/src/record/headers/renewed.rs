@@ -1,5 +1,6 @@
 //! The header of a dead letter that was copied to the end of its partition before it could expire.
 
+use crate::record::case_id::CaseId;
 use crate::record::{HeaderName, Record};
 use crate::time::Timestamp;
 
@@ -13,6 +14,11 @@ pub fn copy(letter: Record, now: Timestamp) -> Record {
     super::set(&mut letter.headers, WRITTEN_AT, written);
     letter.timestamp = now;
     letter
+}
+
+/// Names the case of a copy.
+pub(crate) fn set_case(copy: &mut Record, id: &CaseId) {
+    super::set(&mut copy.headers, super::name::CASE, id);
 }
 
 /// Returns a dead letter as it was first written, apart from its offset.
