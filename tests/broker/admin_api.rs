@@ -298,11 +298,11 @@ fn every_route_checks_every_role_matches_its_schema_and_applies_the_mask() {
     );
     let future = json!({ "text": "fine", "since": "2999-01-01" });
     assert_eq!(
-        shop.post("ada", "search", &future).1["code"],
+        shop.post("olga", "search", &future).1["code"],
         "invalid-request"
     );
 
-    let headers = shop.port.headers("ada") + "Accept: text/event-stream\r\n";
+    let headers = shop.port.headers("olga") + "Accept: text/event-stream\r\n";
     let search = format!("POST {}", shop.path("search"));
     let (_, events) = exchange_text(&shop.port.probes, &search, &headers, r#"{"text":"fine"}"#);
     assert!(

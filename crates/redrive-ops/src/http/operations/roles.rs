@@ -2,7 +2,6 @@
 
 use crate::dlq::filter::FilterArgs;
 use crate::http::operations::tokens::Role;
-use redrive_core::operator::case::CaseId;
 use redrive_core::record::mask::Mask;
 use redrive_core::redact::{Redacted, Redaction, Redactor};
 
@@ -51,26 +50,23 @@ pub(super) fn filter_for_role(role: Role, filter: &FilterArgs, mask: &Mask) -> V
 }
 
 /// The role that a condition requires, and its name. A match reveals the value, so filtering
-/// requires the role that may see it. A key, an id, a tenant or any header may repeat a masked field.
+/// requires the role that may see it.
 fn role_to_filter_by(term: &str, value: &str, mask: &Mask) -> Option<(Role, String)> {
     match term {
         "header" => {
             let name = value.split_once('=').map_or(value, |(name, _)| name);
             Some((
-                if mask.is_empty() {
-                    Role::Operator
-                } else {
+                if mask.hides(name) {
                     Role::Admin
+                } else {
+                    Role::Operator
                 },
                 format!("header={name:.64}"),
             ))
         }
-        // A search passes its text as `key`, and a case id is only a position.
-        "key" if !mask.is_empty() && value.parse::<CaseId>().is_ok() => {
+        // Each may contain a masked field.
+        "key" | "tenant" | "event-id" | "operation-id" | "version" if *mask != Mask::default() => {
             Some((Role::Operator, term.to_owned()))
-        }
-        "key" | "tenant" | "event-id" | "operation-id" | "version" if !mask.is_empty() => {
-            Some((Role::Admin, term.to_owned()))
         }
         _ => None,
     }

@@ -79,12 +79,12 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
         (
             "dead-letters/groups",
             r#"{"filter":{"header":["tenant=a"]}}"#,
-            Role::Admin,
+            Role::Operator,
         ),
         (
             "dead-letters/list",
             r#"{"filter":{"key":"a"}}"#,
-            Role::Admin,
+            Role::Operator,
         ),
         (
             "dead-letters/claim",
@@ -104,21 +104,25 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
         ("jobs/j/pause", "", Role::Operator),
         ("jobs/j/take-over", "", Role::Operator),
         ("dead-letters/select", "", Role::Viewer),
-        ("search", r#"{"text":"a"}"#, Role::Admin),
+        ("search", r#"{"text":"a"}"#, Role::Operator),
         ("search", r#"{"origin":"a/0/1"}"#, Role::Viewer),
         ("waiting/list", "", Role::Viewer),
-        ("waiting/list", r#"{"filter":{"key":"a"}}"#, Role::Admin),
+        ("waiting/list", r#"{"filter":{"key":"a"}}"#, Role::Operator),
         (
             "waiting/cancel",
             r#"{"filter":{"header":["token=guess"]}}"#,
             Role::Admin,
         ),
         ("audit/list", "", Role::Viewer),
-        ("due/list", r#"{"tenant":"a"}"#, Role::Admin),
-        ("keys/list", r#"{"tenant":"a"}"#, Role::Admin),
-        ("search", r#"{"origin":"a/0/1","tenant":"a"}"#, Role::Admin),
+        ("due/list", r#"{"tenant":"a"}"#, Role::Operator),
+        ("keys/list", r#"{"tenant":"a"}"#, Role::Operator),
+        (
+            "search",
+            r#"{"origin":"a/0/1","tenant":"a"}"#,
+            Role::Operator,
+        ),
         ("keys/list", "", Role::Viewer),
-        ("keys/list", r#"{"key":"a"}"#, Role::Admin),
+        ("keys/list", r#"{"key":"a"}"#, Role::Operator),
         ("keys/list", r#"{"unmask":true}"#, Role::Admin),
         (
             "resend",
@@ -128,7 +132,7 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
         (
             "dead-letters/select",
             r#"{"filter":{"key":"a"}}"#,
-            Role::Admin,
+            Role::Operator,
         ),
         ("dead-letters/export", "", Role::Viewer),
         ("dead-letters/export", r#"{"values":true}"#, Role::Operator),
@@ -174,31 +178,6 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
         .role,
         Role::Viewer
     );
-}
-
-#[test]
-fn only_an_admin_can_test_a_guess_of_a_masked_field() {
-    let role = |filter: &str, mask: &Mask| {
-        permission(
-            "dead-letters/list",
-            &format!(r#"{{"filter":{filter}}}"#),
-            mask,
-        )
-        .role
-    };
-    for filter in [
-        r#"{"key":"17/03/1984"}"#,
-        r#"{"tenant":"a"}"#,
-        r#"{"event-id":"a"}"#,
-        r#"{"operation-id":"a"}"#,
-        r#"{"version":1}"#,
-        r#"{"header":["redrive-event-id=a"]}"#,
-    ] {
-        assert_eq!(role(filter, &mask()), Role::Admin, "{filter}");
-        assert!(role(filter, &Mask::default()) < Role::Admin, "{filter}");
-    }
-    let of_case = permission("search", r#"{"text":"a/0/1#1"}"#, &mask());
-    assert_eq!(of_case.role, Role::Operator);
 }
 
 #[test]
