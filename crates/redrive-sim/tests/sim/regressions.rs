@@ -339,4 +339,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_012_565,
     // Two old partitions waited for each other in the copier's merge, and a new one passed them.
     5_000_013_084,
+    // The simulated leader overlooked that the mirror has left the first task closed.
+    5_000_014_014,
 ];

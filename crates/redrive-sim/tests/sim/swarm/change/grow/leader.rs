@@ -87,13 +87,14 @@ impl World {
         false
     }
 
-    /// What a worker sees in the partition count and the commit marks.
+    /// What the owner of the first task sees in its restore, the partition count and the commit marks.
     fn needs_leader(&self, state: &StateSnapshot) -> bool {
-        (0..self.plan.partitions).any(|task| {
-            let growth = self.mark(task).map(|mark| mark.growth);
-            !state.placed.contains(&Partition(task))
-                || growth.unwrap_or_default() != Growth::Settled
-        })
+        state.stages.contains_key(&Partition(0))
+            || (0..self.plan.partitions).any(|task| {
+                let growth = self.mark(task).map(|mark| mark.growth);
+                !state.placed.contains(&Partition(task))
+                    || growth.unwrap_or_default() != Growth::Settled
+            })
     }
 
     /// The next leader knows nothing of this one.
