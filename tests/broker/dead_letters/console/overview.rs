@@ -204,12 +204,7 @@ fn a_blocked_key_is_shown_with_its_error_and_retried() {
     let mut shop = Shop::open();
     shop.start_traffic();
     let pipeline = shop.orders.pipeline.name.clone();
-    let patterns = [
-        pipeline.as_str(),
-        "blocked key",
-        "order-4711",
-        "the order is locked",
-    ];
+    let patterns = [pipeline.as_str(), "blocked key", "order-4711", "http-500"];
     shop.expect_problem("a blocked key", &patterns, |orders| {
         orders.produce([order(4711, "hooli", "locked")]);
         orders.produce(vec![order(4711, "hooli", "behind"); 5]);
@@ -245,7 +240,7 @@ fn a_burst_of_dead_letters_is_traced_to_its_tenant_and_replayed() {
     const BURST: usize = 40;
     let mut shop = Shop::open();
     shop.start_traffic();
-    let patterns = ["globex", "dead.letter", "unknown SKU"];
+    let patterns = ["globex", "dead.letter", "http-422"];
     shop.expect_problem("a burst of dead letters", &patterns, |orders| {
         orders.produce((0..BURST).map(|number| order(number, "globex", "new-sku")));
     });
