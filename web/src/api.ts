@@ -1,6 +1,7 @@
 /** The client of the admin API. Its types are generated from docs/openapi.json. */
 
 import type { components, paths } from './schema';
+import { keyHeader, newKey, storeKey } from './session-key';
 
 export type Schemas = components['schemas'];
 export type Lag = Schemas['Lag'];
@@ -49,10 +50,10 @@ async function reportSignOut(response: Response): Promise<void> {
 
 /** Dispatches `SignedOut` if the sign-in has ended. Some proxies then redirect to the issuer, which a script cannot follow. */
 export const checkSession = (): Promise<void> =>
-  fetch('session', { headers: { accept: 'application/json' }, redirect: 'manual' }).then(reportSignOut, () => undefined);
+  fetch('session', { headers: { accept: 'application/json', ...keyHeader() }, redirect: 'manual' }).then(reportSignOut, () => undefined);
 
-async function send(method: string, path: string, body?: object, more: { signal?: AbortSignal; accept?: string } = {}): Promise<Response> {
-  const headers = { 'content-type': 'application/json', 'accept': more.accept ?? 'application/json' };
+async function send(method: string, path: string, body?: object, more: { signal?: AbortSignal; accept?: string; key?: string } = {}): Promise<Response> {
+  const headers = { 'content-type': 'application/json', 'accept': more.accept ?? 'application/json', ...keyHeader(more.key) };
   const response = await fetch(path, { method, headers, body: body && JSON.stringify(body), signal: more.signal }).catch(() => {
     const isChange = body && 'yes' in body && body.yes;
     throw new ApiError({ error: `No response from the server${isChange ? ': the change may or may not have been applied' : ''}` });
@@ -68,8 +69,14 @@ async function read<T>(response: Response): Promise<T> {
 }
 
 /** It is outside `api/`, because a cookie applies only to the directory that has set it. */
-export const session = async (method: 'GET' | 'POST' | 'DELETE', body?: { token: string }): Promise<Schemas['Session']> =>
-  read(await send(method, 'session', body));
+export const session = async (method: 'GET' | 'DELETE'): Promise<Schemas['Session']> => read(await send(method, 'session'));
+
+export async function openSession(token: string): Promise<Schemas['Session']> {
+  const key = newKey(token);
+  const opened = await read<Schemas['Session']>(await send('POST', 'session', { token }, { key }));
+  storeKey(key);
+  return opened;
+}
 
 const pathOf = (pipeline: string, route: Route, id = ''): string =>
   `api/v1/pipelines/${encodeURIComponent(pipeline)}/${route.replace('{id}', encodeURIComponent(id))}`;

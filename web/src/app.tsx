@@ -12,6 +12,7 @@ import { Workers } from './pages/workers';
 import { RecordsSection } from './records/section';
 import { type Route, WORKERS_ADDRESS, auditAddress, lettersAddress, recordsAddress, statusAddress, useRoute } from './route';
 import { ADMIN_PORT, SessionContext, SignIn, adminPort, signOut, useLogin } from './session';
+import { withKey } from './session-key';
 import { PipelineBadge } from './status/badge';
 import { Overview } from './status/overview';
 import { Actions, Pipeline } from './status/pipeline';
@@ -77,7 +78,7 @@ export function App(): VNode {
     </main>
     <footer><small>
       <Prose text="≤ marks a count of offsets, which can include transaction markers. Commands take `-f` with your topology file. " />
-      <a href="lag">JSON</a> · {ADMIN_PORT === 'this' ? <a href="api/v1/openapi.json">API</a> : <a href="metrics">Metrics</a>} · <a href="licenses.txt">Licenses</a>
+      <a href={withKey('lag')}>JSON</a> · {ADMIN_PORT === 'this' ? <a href="api/v1/openapi.json">API</a> : <a href="metrics">Metrics</a>} · <a href="licenses.txt">Licenses</a>
     </small></footer>
   </SessionContext.Provider>;
 }

@@ -3,6 +3,7 @@
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { type Lag, type PipelineLag, checkSession } from './api';
 import { ADMIN_PORT } from './session';
+import { withKey } from './session-key';
 import { pipelinesOf } from './status/numbers';
 
 const RECONNECT_MS = 2000;
@@ -60,7 +61,7 @@ export function useLive(isEnabled: boolean): Live {
       schedule(connect, RECONNECT_MS);
     };
     const connect = (): void => {
-      events = new EventSource('events');
+      events = new EventSource(withKey('events'));
       schedule(reconnect, SILENT_MS);
       events.onmessage = ({ data }) => {
         schedule(reconnect, SILENT_MS);

@@ -2,7 +2,7 @@
 
 import { type VNode, createContext } from 'preact';
 import { useContext, useLayoutEffect, useState } from 'preact/hooks';
-import { type Schemas, SignedOut, hasCode, session as request } from './api';
+import { type Schemas, SignedOut, hasCode, openSession, session as request } from './api';
 import { Button, Field, Form } from './form';
 import { type Task, TaskStatus, useTask } from './task';
 import { Prose } from './ui';
@@ -43,7 +43,7 @@ export function useLogin(): Login {
     // An OIDC session belongs to the proxy, so there is no cookie to sign out of.
     setSession({ ...next, tokens: next.tokens && !next.oidc });
   };
-  const signIn = (token: string): void => task.run(() => request('POST', { token: token.trim() }).then(enter));
+  const signIn = (token: string): void => task.run(() => openSession(token.trim()).then(enter));
   useLayoutEffect(() => {
     if (ADMIN_PORT !== 'this') return;
     addEventListener(SignedOut.TYPE, event => {

@@ -25,7 +25,7 @@ export async function serve(operate, adminAddress = null) {
       response.writeHead(200, { 'content-type': FILES[name] }).end(read(`assets/${name}`));
     } else if (request.url.endsWith('/history')) {
       response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(history(historyMinutes)));
-    } else if (request.url === `${BASE}events` && latest) {
+    } else if (request.url.split('?')[0] === `${BASE}events` && latest) {
       response.writeHead(200, { 'content-type': 'text/event-stream' }).write(latest);
       streams.add(response.on('close', () => streams.delete(response)));
     } else if (operate) {

@@ -226,6 +226,7 @@ fn router(shared: &Arc<OperationsInner>) -> Router {
         // This applies only to the routes that were added before it.
         .method_not_allowed_fallback(wrong_method)
         .fallback(unknown_route)
+        .layer(middleware::map_request(auth::session_key::from_query))
         .layer(middleware::map_response(add_security_headers))
         .with_state(Arc::clone(shared))
 }

@@ -9,6 +9,7 @@ use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::tokens::{Tokens, TokensFile, User};
 
 mod oidc;
+pub(super) mod session_key;
 
 pub(super) use oidc::OidcLogin;
 
@@ -71,7 +72,8 @@ impl Authenticator {
             .as_ref()
             .and_then(|oidc| oidc.forwarded_token(headers));
         let sent = bearer.or(forwarded);
-        let listed = self.holder(sent.or_else(|| self.session_token(headers)));
+        let stored = self.session_token(headers);
+        let listed = self.holder(sent.or(stored.as_deref()));
         match (listed, self.oidc.as_ref().zip(sent)) {
             // A JWT has dots. So may a static token, which is therefore looked up first.
             (Err(_), Some((oidc, token))) if token.contains('.') || !self.has_tokens() => {
@@ -106,7 +108,7 @@ impl Authenticator {
         }
     }
 
-    fn session_token<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+    fn session_token(&self, headers: &HeaderMap) -> Option<String> {
         // Other programs on this host may set cookies with arbitrary bytes.
         let cookies = headers
             .get_all("cookie")
@@ -114,9 +116,8 @@ impl Authenticator {
             .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
         let mut cookies =
             cookies.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
-        cookies
-            .find(|(name, _)| *name == self.cookie)
-            .map(|(_, token)| token)
+        let (_, value) = cookies.find(|(name, _)| *name == self.cookie)?;
+        session_key::decrypt(value, headers)
     }
 
     /// Rejects cross-site requests, even with a valid token.
@@ -182,7 +183,8 @@ impl Authenticator {
         } else {
             ""
         };
-        let value = token.unwrap_or("; Max-Age=0");
+        let value = token.and_then(|token| session_key::encrypt(token, request));
+        let value = value.as_deref().unwrap_or("; Max-Age=0");
         // Without `Path` the cookie applies to the directory of the page, wherever a proxy mounts
         // it.
         let cookie = HeaderValue::try_from(format!(

@@ -111,3 +111,16 @@ fn the_cookie_is_http_only_same_site_and_secure_over_https() {
         "redrive-shop=; Max-Age=0; HttpOnly; SameSite=Strict"
     );
 }
+
+#[test]
+fn the_cookie_of_the_web_ui_is_useless_without_its_key() {
+    let key = "redrive-session-key: AQIDBAUGBwgJCgsMDQ4PEBESExQ";
+    let other = "redrive-session-key: AgIDBAUGBwgJCgsMDQ4PEBESExQ";
+    let set = locked().cookie(Some(TOKEN), &headers(&[key]));
+    let (cookie, _) = set["set-cookie"].to_str().unwrap().split_once(';').unwrap();
+    assert!(!cookie.contains(TOKEN), "{cookie}");
+    let cookie = format!("cookie: {cookie}");
+    assert_eq!(post(&locked(), &[JSON, &cookie, key]).as_deref(), Ok("ada"));
+    assert_eq!(post(&locked(), &[JSON, &cookie]), Err(401));
+    assert_eq!(post(&locked(), &[JSON, &cookie, other]), Err(401));
+}
