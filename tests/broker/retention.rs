@@ -55,8 +55,14 @@ fn write_old_records(test: &TestPipeline) {
 fn old_finished_records_are_deleted_behind_an_open_case_which_can_still_be_replayed() {
     let mut test = TestPipeline::of(&draft());
     write_old_records(&test);
-    let listed =
-        |test: &TestPipeline, state| lines(&test.text, 0, &format!("dlq ls --state {state}"));
+    let listed = |test: &TestPipeline, state| {
+        let mut letters = lines(&test.text, 0, &format!("dlq ls --state {state}"));
+        // A copy has another offset.
+        for letter in &mut letters {
+            letter["place"] = Value::Null;
+        }
+        letters
+    };
     let before = listed(&test, "open");
 
     let process = test.run(0);

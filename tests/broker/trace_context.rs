@@ -148,14 +148,11 @@ fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
             },
         )
     }));
-    let verify = format!(
-        "verify.url = '{}&id={{operation-id}}'\nverify.not-applied = 404",
-        handler.url
-    );
+    let verify = format!("verify.url = '{}&id={{operation-id}}'", handler.url);
     let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["100ms"])
         .retry("in-place.executions", "1");
-    let draft = draft.http_with(&handler.url, "2m", &[&verify]);
+    let draft = draft.http_with(&handler.url, "2m", &[&verify, "verify.not-applied = 404"]);
     draft.create(kafka);
     send(&draft, "a", &TRACED);
 
