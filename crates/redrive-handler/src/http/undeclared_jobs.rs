@@ -8,12 +8,13 @@ use std::sync::{Mutex, PoisonError};
 
 use hyper::StatusCode;
 use hyper::header::HeaderName;
+use serde_json::Value;
 
-use crate::http::outputs::Members;
 use crate::http::response_body::FullResponse;
 use redrive_core::failure::outcome::Failure;
 use redrive_core::failure::unsettled::Unsettled;
 use redrive_core::record::position::Origin;
+use redrive_core::text::invisible::without_bom;
 
 /// Each waiting record is sent once more after the topology is corrected, so no further jobs are
 /// started once this many wait. It is the default of `accepted.max-open`.
@@ -63,16 +64,23 @@ fn names_job(response: &FullResponse) -> bool {
     if response.status != StatusCode::ACCEPTED {
         return names.any(|name| JOB_HEADERS.contains(&name));
     }
-    names.any(|name| JOB_HEADERS.contains(&name) || name.split('-').next_back() == Some("location"))
-        || has_status_url(response.bytes())
+    let is_address = |name: &str| {
+        ["location", "url", "uri"]
+            .iter()
+            .any(|end| name.ends_with(end))
+    };
+    names.any(|name| JOB_HEADERS.contains(&name) || is_address(name))
+        || serde_json::from_slice(without_bom(response.bytes())).is_ok_and(|body| has_url(&body))
 }
 
-/// Whether a JSON object has a URL in a field like `status_url` or `statusQueryGetUri`.
-fn has_status_url(body: &[u8]) -> bool {
-    let fields: Members<'_> = serde_json::from_slice(body).unwrap_or_default();
-    fields.iter().any(|(name, value)| {
-        let name = name.to_ascii_lowercase();
-        let is_url = |start: &&str| value.get().starts_with(*start);
-        (name.contains("status") || name.contains("poll")) && ["\"/", "\"http"].iter().any(is_url)
-    })
+/// Whether there is a URL or an absolute path at any depth. Services agree on no name for the field.
+fn has_url(json: &Value) -> bool {
+    match json {
+        Value::String(text) => ["/", "http://", "https://"]
+            .iter()
+            .any(|start| text.starts_with(start)),
+        Value::Array(items) => items.iter().any(has_url),
+        Value::Object(fields) => fields.values().any(has_url),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
 }
