@@ -65,6 +65,33 @@ async fn the_first_matching_route_gets_the_record_and_url_gets_the_rest() {
 }
 
 #[tokio::test]
+async fn a_tombstone_waits_if_its_route_depends_on_the_value() {
+    let eu = "{ when.exact.json.'/region' = 'eu', url = '/eu' }";
+    let deletes = "{ when.tombstone = true, url = '/deletes' }";
+    let by_key = "{ when.prefix.key = 'customer', url = '/customers' }";
+    for (routes, waits) in [
+        (eu.to_owned(), true),
+        (eu.replace("when", "when.not"), true),
+        (format!("{eu}, {{ url = '/rest' }}"), true),
+        (format!("{eu}, {by_key}"), true),
+        (format!("{by_key}, {eu}"), false),
+        (format!("{eu}, {deletes}"), false),
+        (eu.replace("url", "when.tombstone = false, url"), false),
+    ] {
+        let server = Server::with_response(bytes(204, &[], b"")).await;
+        let keys = format!("decode = 'json'\nhandler.http.routes = [{routes}]");
+        let handler = declared(&server.url, &keys);
+        let outcome = handler.handle(delivery(envelope(None))).await;
+        let names_remedy = matches!(&outcome, Outcome::Failed(failure)
+            if failure.cause.is_unsettled() && failure.detail.contains("`when.tombstone = true`"));
+        assert_eq!(names_remedy, waits, "{routes}: {outcome:?}");
+        assert_eq!(server.seen().is_empty(), waits, "{routes}");
+        let row = delivery(envelope(Some(b"{}")));
+        assert_eq!(handler.handle(row).await, Outcome::done());
+    }
+}
+
+#[tokio::test]
 async fn record_data_stays_within_its_segment() {
     let (request, _) = call(with_key(b"@evil.example/a b?c#d%2e\r\n\xff\\{key}"), 204).await;
     let line = "DELETE /users/%40evil.example%2Fa%20b%3Fc%23d%252e%0D%0A%FF%5C%7Bkey%7D";

@@ -38,7 +38,7 @@ impl DeletedFlag {
         let mut read = conditions().chain(filter).flat_map(parts);
         if read.any(is_flag) || assumptions.contains(&Assumption::HandlerReadsDeletedFlag) {
             Self::IsColumn
-        } else if conditions().any(reads_tombstone) {
+        } else if conditions().any(Filter::reads_tombstone) {
             Self::MarksDelete
         } else {
             Self::Ambiguous
@@ -129,13 +129,4 @@ fn is_flag(part: &RecordPart) -> bool {
         return false;
     };
     matches!(pointer.steps(), [step] if &*step.name == DELETED)
-}
-
-fn reads_tombstone(filter: &Filter) -> bool {
-    match filter {
-        Filter::Tombstone(_) => true,
-        Filter::Compare(..) => false,
-        Filter::All(filters) | Filter::Any(filters) => filters.iter().any(reads_tombstone),
-        Filter::Not(filter) => reads_tombstone(filter),
-    }
 }

@@ -88,6 +88,16 @@ impl Filter {
             Self::Not(filter) => filter.reads_key_field(),
         }
     }
+
+    /// Whether any part asks if the record is a tombstone.
+    pub fn reads_tombstone(&self) -> bool {
+        match self {
+            Self::Tombstone(_) => true,
+            Self::Compare(..) => false,
+            Self::All(filters) | Self::Any(filters) => filters.iter().any(Self::reads_tombstone),
+            Self::Not(filter) => filter.reads_tombstone(),
+        }
+    }
 }
 
 impl<'a> TopicRecord<'a> {

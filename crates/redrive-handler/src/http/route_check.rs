@@ -1,5 +1,5 @@
-//! Finds the records whose routes could erase data: a PUT of a partial row, and a delete whose URL has
-//! only some fields of the record key.
+//! Finds the records whose routes could erase data or lose a delete: a PUT of a partial row, a tombstone
+//! whose route depends on the value, and a delete whose URL has only some fields of the record key.
 //!
 //! Records are ordered per key. If two keys share a URL, the delete of one can follow the write of
 //! the other. Every record of such a key waits, because their writes can replace each other too.
@@ -87,7 +87,40 @@ impl RouteCheck {
         taken: Option<usize>,
     ) -> Option<Unsettled> {
         self.partial_put(record, taken)
+            .or_else(|| self.tombstone_routed_by_value(record, taken))
             .or_else(|| self.ignored_key_field(record, taken))
+    }
+
+    /// The row that a tombstone deletes may have taken another route, unless its own is meant for deletes.
+    fn tombstone_routed_by_value(
+        &self,
+        record: &TopicRecord<'_>,
+        taken: Option<usize>,
+    ) -> Option<Unsettled> {
+        if !matches!(record.view.value, ValueView::Tombstone) {
+            return None;
+        }
+        let needs_value = |when: &Filter| record.passes(when, &|_| true).is_none();
+        let mut tried = self
+            .routes
+            .iter()
+            .take(taken.map_or(usize::MAX, |index| index + 1));
+        let index = tried.position(|route| route.when.as_ref().is_some_and(needs_value))?;
+        let is_for_deletes = |when: &Filter| {
+            when.reads_tombstone() || parts(when).contains(&&RecordPart::Header(cdc::OP))
+        };
+        let own = taken.and_then(|taken| self.routes.get(taken)?.when.as_ref());
+        (!own.is_some_and(is_for_deletes)).then(|| {
+            Unsettled::new(
+                &format!(
+                    "a tombstone has no value for the condition of route {}, so it could miss the \
+                     endpoint that has its row",
+                    index + 1
+                ),
+                "before it, add a route with `when.tombstone = true`, or select the route by the key \
+                 or a header",
+            )
+        })
     }
 
     /// A route with a condition on the partial row is meant for it, whatever its method.
