@@ -37,6 +37,7 @@ use crate::{BuildHandlerError, Delivery, Handler};
 use redrive_auth::{CallId, Rejection};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::record::pointer::Pointer;
+use redrive_core::worker::calls::VERIFY_URL;
 use redrive_core::worker::data_warning::DataWarnings;
 use redrive_topology::model::{HttpHandler, Pipeline, VerifyMethod};
 
@@ -377,7 +378,10 @@ impl Handler for EndpointHandler {
         verifier
             .verify(self, &delivery)
             .await
-            .unwrap_or_else(VerifyResult::NoAnswer)
+            .unwrap_or_else(|mut failure| {
+                failure.server = Some(VERIFY_URL.into());
+                VerifyResult::NoAnswer(failure)
+            })
     }
 }
 

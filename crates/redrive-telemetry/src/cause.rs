@@ -2,7 +2,7 @@
 
 use redrive_core::failure::outcome::{NO_RESULT, NO_TOKEN};
 use redrive_core::record::class::Reason;
-use redrive_core::worker::calls::FailureKind;
+use redrive_core::worker::calls::{FailureKind, VERIFY_URL};
 
 /// `http-404 (permanent)`, or `no-tax-rate (permanent, HTTP 422)` where the reason does not name
 /// the status.
@@ -14,8 +14,19 @@ pub fn describe(class: &str, reason: &str, status: Option<u16>) -> String {
 }
 
 /// The usual explanation of a failure. It is fixed text, so it may be shown without a login.
-pub fn hint(reason: &Reason, status: Option<u16>) -> Option<&'static str> {
+/// `server` is that of [`called_url`].
+pub fn hint(reason: &Reason, status: Option<u16>, server: Option<&str>) -> Option<&'static str> {
+    let is_verify = server == Some(VERIFY_URL);
     Some(match (reason, status) {
+        (Reason::Connect, _) if is_verify => {
+            "cannot connect to `verify.url`; check that URL, and any TLS or proxy settings"
+        }
+        (_, Some(404)) if is_verify => {
+            "check the path in `verify.url`; if it returns 404 for an unknown operation, list 404 in `verify.not-applied`"
+        }
+        (_, Some(200..=399 | 405 | 410)) if is_verify => {
+            "the response to a verify call is inconclusive; check `verify.url` and the statuses in `verify`"
+        }
         (Reason::Connect, _) => {
             "cannot connect to the handler; check that it is running at `handler.http.url` or the route's `url`, and any TLS or proxy settings"
         }

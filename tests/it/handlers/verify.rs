@@ -30,6 +30,7 @@ async fn unanswered(handler: &AnyHandler, id: &str) -> Cause {
     let VerifyResult::NoAnswer(failure) = finding else {
         panic!("`{id}`: {finding:?}")
     };
+    assert_eq!(failure.server.as_deref(), Some("verify.url"));
     failure.cause
 }
 

@@ -144,7 +144,7 @@ pub struct Failure {
     /// tier does, it passes through several.
     pub retry_after: Option<Duration>,
     /// The host and port that a route has called, if that is not the server of the handler's URL.
-    /// Logs and reports show it in place of that URL.
+    /// For an HTTP verify call, it is `verify.url`. Logs and reports show it in place of that URL.
     pub server: Option<Box<str>>,
 }
 

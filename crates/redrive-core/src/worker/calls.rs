@@ -37,6 +37,9 @@ impl FailureKind {
     }
 }
 
+/// The [server](Failure::server) of a failed HTTP verify call.
+pub const VERIFY_URL: &str = "verify.url";
+
 /// The failures of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failures {

@@ -176,6 +176,15 @@ pub(super) fn summarise(
     }
 }
 
+/// See [`cause::hint`].
+pub(super) fn hint(failure: &FailureSummary) -> Option<&'static str> {
+    cause::hint(
+        &failure.reason.parse().ok()?,
+        failure.status,
+        failure.url.as_deref(),
+    )
+}
+
 pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -223,11 +232,7 @@ pub(super) fn most_frequent(workers: &[&CallSummary]) -> Option<RecentFailure> {
         count,
         age_seconds: Duration::from_millis(last.age).as_secs_f64(),
         summary: cause::describe(&last.class, &last.reason, last.status),
-        hint: last
-            .reason
-            .parse()
-            .ok()
-            .and_then(|reason| cause::hint(&reason, last.status)),
+        hint: hint(last),
         detail: Some(last.detail.clone()).filter(|detail| !detail.is_empty()),
         url: last.url.clone(),
     })

@@ -73,6 +73,8 @@ pub struct Example {
     /// The HTTP client's error, if there was no response. `None` without a login.
     pub detail: Option<String>,
     pub at: i64,
+    #[serde(skip)]
+    hint: Option<&'static str>,
 }
 
 /// The problems that need attention come first, and causes before their symptoms.
@@ -164,16 +166,13 @@ impl Example {
             detail: Some(failure.detail.clone())
                 .filter(|detail| !detail.is_empty() && !lag.evidence.is_public),
             at: lag.at.saturating_sub_unsigned(failure.age),
+            hint: crate::lag::calls::hint(failure),
         }
     }
 
     /// Class, reason and status as text.
     pub fn summary(&self) -> String {
         cause::describe(&self.class, &self.reason, self.status)
-    }
-
-    fn hint(&self) -> Option<&'static str> {
-        cause::hint(&self.reason.parse().ok()?, self.status)
     }
 
     fn is_retried(&self) -> bool {

@@ -27,7 +27,7 @@ pub fn failures(t: &Telemetry, entry: FailureLogEntry) {
                 url = cause::called_url(t.handler_url(), &kind.reason, failures.server.as_deref()),
                 origin = failures.origin.as_ref().map(ToString::to_string),
                 detail = cause::shown_detail(t.handler_url(), &kind, &failures.detail),
-                hint = cause::hint(&kind.reason, kind.status),
+                hint = cause::hint(&kind.reason, kind.status, failures.server.as_deref()),
                 "{}",
                 if from_handler && returns {
                     "the consumer has reported a failure"

@@ -83,6 +83,7 @@ fn failing(lag: &PipelineLag, summary: &PartySummary, since: i64) -> Option<Prob
             status: None,
             detail: None,
             at: lag.at,
+            hint: None,
         });
         (
             format!("Calls for {who} are hanging"),
@@ -102,7 +103,7 @@ fn failing(lag: &PipelineLag, summary: &PartySummary, since: i64) -> Option<Prob
             };
         let hint = example
             .as_ref()
-            .and_then(Example::hint)
+            .and_then(|example| example.hint)
             .map(|hint| format!(": {hint}"));
         (
             format!("Calls for {who} are failing"),

@@ -207,7 +207,7 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
     reason.extend(
         example
             .as_ref()
-            .and_then(Example::hint)
+            .and_then(|example| example.hint)
             .map(|hint| format!("; {hint}")),
     );
     if action == ActionKind::Waiting
@@ -355,5 +355,6 @@ fn most_frequent(lag: &PipelineLag) -> Option<Example> {
         status: failure.status,
         detail: failure.detail.clone(),
         at: before(lag, failure.age_seconds),
+        hint: failure.hint,
     })
 }

@@ -15,7 +15,7 @@ use crate::lag::state::{PipelineState, StateInputs, judge};
 use crate::lag::workers::LiveWorkers;
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::time::{Monotonic, Timestamp};
-use redrive_core::worker::calls::{CallCounts, FailureKind, Failures};
+use redrive_core::worker::calls::{CallCounts, FailureKind, Failures, VERIFY_URL};
 use redrive_kafka::admin::offsets::OffsetSnapshot;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
@@ -114,6 +114,24 @@ fn the_failure_of_a_route_to_another_server_names_that_server() {
     history.record(counts, now);
     let failure = most_frequent(&[&history.summary(Some(URL), now)]).unwrap();
     assert_eq!(failure.url.as_deref(), Some("stock:8081"));
+}
+
+#[test]
+fn a_404_of_a_verify_call_names_its_url_and_not_applied() {
+    let mut history = CallHistory::default();
+    let now = Monotonic::default();
+    let kind = FailureKind {
+        class: Class::Unknown,
+        reason: Reason::Http(404),
+        status: Some(404),
+    };
+    let mut counts = CallCounts::default();
+    counts.add_failure(kind, "verify: 404 Not Found", None, Some(VERIFY_URL));
+    history.record(counts, now);
+    let failure = most_frequent(&[&history.summary(Some(URL), now)]).unwrap();
+    assert_eq!(failure.url.as_deref(), Some("verify.url"));
+    let hint = failure.hint.unwrap();
+    assert!(hint.contains("`verify.url`") && hint.contains("not-applied"));
 }
 
 #[test]
