@@ -1,9 +1,11 @@
 //! Parses a time, whether it comes from the topology, the command line, a record or a response: RFC 3339,
-//! `2026-12-26 14:03:26 UTC`, `2026-12-26`, an HTTP date, or Unix seconds or milliseconds.
+//! `2026-12-26 14:03:26 UTC`, `2026-12-26`, an HTTP or email date, Go's `Time.String`, or Unix
+//! seconds or milliseconds.
 
 use std::time::UNIX_EPOCH;
 
 use jiff::civil::{self, Time};
+use jiff::fmt::rfc2822::DateTimeParser;
 use jiff::fmt::temporal::Pieces;
 
 use super::duration::{self, DurationError};
@@ -52,9 +54,12 @@ pub(crate) fn parse_micros(text: &str) -> Result<ParsedTimestamp<i64>, &'static 
             .map(ParsedTimestamp::Exact)
             .ok_or(NO_UNIT);
     }
-    match scientific(text).or_else(|| http_date(text)) {
+    match scientific(text)
+        .or_else(|| http_date(text))
+        .or_else(|| email_date(text))
+    {
         Some(micros) => Ok(ParsedTimestamp::Exact(micros)),
-        None => date_and_time(text),
+        None => date_and_time(without_zone_name(text).unwrap_or(text)),
     }
 }
 
@@ -113,6 +118,37 @@ fn http_date(text: &str) -> Option<i64> {
         .ok()?
         .duration_since(UNIX_EPOCH);
     since_epoch.ok()?.as_micros().try_into().ok()
+}
+
+/// RFC 2822 with a numeric offset. jiff would read an unknown zone name as UTC.
+fn email_date(text: &str) -> Option<i64> {
+    let before_comment = text.split('(').next()?;
+    let zone = before_comment.split_whitespace().next_back()?;
+    if !zone.starts_with(['+', '-']) {
+        return None;
+    }
+    let time = DateTimeParser::new().parse_timestamp(text).ok()?;
+    Some(time.as_microsecond())
+}
+
+/// Cuts Go's `2026-03-01 10:00:01 +0100 CET m=+0.5` after its offset. A zone without a name is `+01`
+/// there, and `m` is the monotonic clock.
+fn without_zone_name(text: &str) -> Option<&str> {
+    let text = text.split(" m=").next()?;
+    let (time, name) = text.rsplit_once(' ')?;
+    let (_, offset) = time.rsplit_once(' ')?;
+    if !offset.starts_with(['+', '-']) || name.len() < 3 {
+        return None;
+    }
+    // These must agree with the offset.
+    if ["UTC", "GMT"]
+        .iter()
+        .any(|utc| name.eq_ignore_ascii_case(utc))
+    {
+        return Some(text);
+    }
+    (name.bytes().all(|byte| byte.is_ascii_alphabetic()) || offset.starts_with(name))
+        .then_some(time)
 }
 
 fn date_and_time(text: &str) -> Result<ParsedTimestamp<i64>, &'static str> {
@@ -202,6 +238,11 @@ mod tests {
             ("1.7982938065E9", AT + 500),
             ("1.798293806e+12", AT),
             ("Sat, 26 Dec 2026 14:03:26 GMT", AT),
+            ("Sat, 26 Dec 2026 15:03:26 +0100", AT),
+            ("26 Dec 2026 09:03:26 -0500 (EST)", AT),
+            ("2026-12-26 15:03:26.123 +0100 CET", AT + 123),
+            ("2026-12-26 11:03:26 -0300 -03", AT),
+            ("2026-12-26 14:03:26 +0000 UTC m=+0.000012", AT),
             ("1798293806000 ms since 1970", AT),
             ("1969-12-31 23:59:59.9995 UTC", -1),
         ] {
@@ -250,6 +291,8 @@ mod tests {
             ("2026-12-26T10:00[Europe/Berlin]", "zone name"),
             ("2026-12-26 10:00 pm", "24-hour"),
             ("2026-12-26 10:00+01:00 UTC", "both"),
+            ("2026-12-26 10:00:00 +0100 UTC", "both"),
+            ("Sat, 26 Dec 2026 15:03:26 CET", "existing date"),
             ("10:00:00", "no date"),
             ("2026-02-30", "existing date"),
             ("17982938", "no unit"),

@@ -120,7 +120,7 @@ fn find_version<'a>(
 
 /// Explains why a record has no version.
 pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Decoded>) -> String {
-    let wanted = "a 64-bit integer or an RFC 3339 timestamp";
+    let wanted = "a 64-bit integer or a timestamp with a time zone";
     let found = find_version(sources, envelope, decoded);
     let lacks_zone = match &found {
         Some((_, RawVersion::InHeader(header))) => {

@@ -290,7 +290,7 @@ fn the_dead_letter_explains_why_a_value_has_no_version() {
         );
         detail
     };
-    let wanted = "a 64-bit integer or an RFC 3339 timestamp";
+    let wanted = "a 64-bit integer or a timestamp with a time zone";
     let nowhere = "the record has no header `rev` or `/v` in the value; `order.version` expects";
     assert_eq!(detail(None), format!("{nowhere} {wanted} there"));
     let told = |found: &str| format!("`/v` in the value is {found}, not {wanted}");

@@ -307,8 +307,8 @@ fn a_record_without_key_or_version_is_dead_lettered_without_a_call() {
         ..record(0, KEY)
     };
     let no_header = "the record has no header `rev`; `order.version` expects a 64-bit \
-                     integer or an RFC 3339 timestamp there";
-    let not_one = "header `rev` is `newest`, not a 64-bit integer or an RFC 3339 timestamp";
+                     integer or a timestamp with a time zone there";
+    let not_one = "header `rev` is `newest`, not a 64-bit integer or a timestamp with a time zone";
     for (given, reason, detail) in [
         (
             no_key,
