@@ -189,7 +189,7 @@ impl Worker {
 
     fn handle(&mut self, mut event: Input) {
         if let Input::Fetched {
-            lane: Lane::Source,
+            lane: Lane::Source | Lane::Replay,
             filtered,
             ..
         } = &mut event
