@@ -55,15 +55,15 @@ fn write_old_records(test: &TestPipeline) {
 fn old_finished_records_are_deleted_behind_an_open_case_which_can_still_be_replayed() {
     let mut test = TestPipeline::of(&draft());
     write_old_records(&test);
-    let listed = |test: &TestPipeline, state| {
-        let mut letters = lines(&test.text, 0, &format!("dlq ls --state {state}"));
+    let listed = |test: &TestPipeline| {
+        let mut letters = lines(&test.text, 0, "dlq ls --state open");
         // A copy has another offset.
         for letter in &mut letters {
             letter["place"] = Value::Null;
         }
         letters
     };
-    let before = listed(&test, "open");
+    let before = listed(&test);
 
     let process = test.run(0);
     eventually("the finished records are deleted", || {
@@ -77,8 +77,9 @@ fn old_finished_records_are_deleted_behind_an_open_case_which_can_still_be_repla
     };
     // The open case has its copy. The step that closed the other follows a response with the real time.
     assert_eq!([steps(0), steps(1)], [1, 1], "{entries:?}");
-    assert_eq!(listed(&test, "open"), before);
-    assert_eq!(listed(&test, "evidence-lost"), [Value::Null; 0]);
+    assert_eq!(listed(&test), before);
+    let (_, refusal) = ends(&test.text, 1, "dlq ls --state evidence-lost");
+    assert!(refusal.contains("nothing matches"), "{refusal}");
     assert_eq!(process.end().code(), Some(0));
 
     test.text = test.text.replace("\"bad\"", "\"fixed\"");
