@@ -341,4 +341,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_013_084,
     // The simulated leader overlooked that the mirror has left the first task closed.
     5_000_014_014,
+    // A round brought back the copy of a pending version that a later record had superseded.
+    5_000_015_931,
 ];

@@ -135,6 +135,11 @@ impl StateSnapshot {
         };
         let Some(to) = home else {
             plan.puts.extend(layout.all().flat_map(version_for));
+            if order.uses_offsets() {
+                // A success deletes the pending versions. A later round would bring them back from a copy.
+                let pending = GuardKey::Attempts(key).to_bytes();
+                plan.puts.retain(|put| put.key != pending);
+            }
             plan.is_copied = !plan.puts.is_empty();
             return plan;
         };

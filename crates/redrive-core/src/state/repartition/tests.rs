@@ -341,7 +341,7 @@ fn attempted_versions_are_merged_and_move_without_an_applied_version() {
 }
 
 #[test]
-fn with_offsets_a_merge_keeps_every_pending_version() {
+fn with_offsets_a_merge_keeps_every_pending_version_and_none_is_copied() {
     let order = OrderPolicy {
         mode: OrderMode::Latest(Latest {
             version: crate::config::policy::VersionSource::Offset,
@@ -370,4 +370,11 @@ fn with_offsets_a_merge_keeps_every_pending_version() {
     };
     let puts = moved_under(&order, &[pending(0, 1..10), pending(2, 10..12)]).unwrap();
     assert_eq!(puts[0], pending(2, 1..12));
+
+    let without_home = OrderPolicy {
+        key: OrderKey::Value("/id".parse().unwrap()),
+        ..order
+    };
+    let puts = moved_under(&without_home, &[pending(0, 1..10)]);
+    assert_eq!(puts.unwrap(), []);
 }
