@@ -343,4 +343,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_014_014,
     // A round brought back the copy of a pending version that a later record had superseded.
     5_000_015_931,
+    // The checker did not expect a forced replay to be held behind a later record whose output was refused.
+    5_000_016_918,
 ];

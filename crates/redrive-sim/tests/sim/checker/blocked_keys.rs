@@ -112,6 +112,16 @@ impl Checker {
             State::Waiting(place, at) if cluster.log(place).at(at).is_some_and(is_cancelled) => {
                 false
             }
+            // The broker has refused the output of `next` after this record was called. That has stopped
+            // the key, so this record is held until the replay of `next` has ended.
+            State::Waiting(place, _)
+                if place.topic == Topic::State
+                    && self.policy.order.is_strict()
+                    && self.refusals.contains_key(&next)
+                    && root < next =>
+            {
+                false
+            }
             State::Waiting(..) if history.attempt > 0 || history.deadline_at.is_some() => true,
             State::Deferred if root.offset < log.start() || log.is_compacted(root.offset) => false,
             // The failure is not committed, so only its caller knows of it.
