@@ -116,7 +116,8 @@ pub(crate) fn one_version_continues_from_the_state_of_the_other(app: &str, from:
     worker.await_tasks("customers");
     worker.await_tasks("accounts");
     check_tenants(&scenario, &worker);
-    check_offset_versions(&scenario);
+    // Only the release takes a tool's commit of the current position for a reset.
+    check_offset_versions(&scenario, if app == "upgrade" { BASE } else { 0 });
     check_attempted_versions(&scenario);
     assert_eq!(worker.process.stop().unwrap().code(), Some(0));
 
@@ -163,7 +164,7 @@ fn check_tenants(scenario: &Scenario, worker: &Worker) {
 }
 
 /// A new record gets the same base. The earlier retry is handled, which needs the state of its key.
-fn check_offset_versions(scenario: &Scenario) {
+fn check_offset_versions(scenario: &Scenario, base: i64) {
     customers::send(scenario, &[("globex", "newer", "fail")]);
     let tier = scenario.pipeline("customers").tiers[0].topic.name.as_str();
     eventually("a new record waits in the tier", || {
@@ -171,7 +172,7 @@ fn check_offset_versions(scenario: &Scenario) {
     });
     for retry in scenario.kafka.read(tier) {
         let offset = retry.number("redrive-origin-offset");
-        assert_eq!(retry.number("redrive-version"), BASE + offset);
+        assert_eq!(retry.number("redrive-version"), base + offset);
     }
     scenario.run(0, "pending expedite --all --pipeline customers --yes");
     eventually("both retries have their outputs", || {
