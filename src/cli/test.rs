@@ -112,7 +112,7 @@ fn create_junit(path: &Path) -> Result<File, InvalidInput> {
     File::create(path).map_err(|error| invalid(error.to_string()))
 }
 
-/// Whoever passes a command expects that process to be called, and no other server.
+/// With a handler command, only that process may be called.
 fn require_local_handler(pipeline: &Pipeline) -> Result<(), InvalidInput> {
     let mut urls = pipeline
         .handler

@@ -22,7 +22,7 @@ const TOLERANCE: Duration = Duration::from_secs(1);
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[serde(expecting = "a table such as `{ outputs = 1 }`")]
 pub(super) struct Expect {
-    key: Option<Text>,
+    pub(super) key: Option<Text>,
     calls: Option<Form<usize, Vec<Call>>>,
     outputs: Option<Form<usize, Vec<OutputRecord>>>,
     dead_letters: Option<Form<usize, Vec<DeadLetter>>>,
@@ -117,6 +117,15 @@ impl Expect {
                      hint: set `calls`, `outputs`, `dead-letters`, `waiting`, `held` or `get`")
             }
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Whether it fails without an output.
+    pub(super) fn needs_output(&self) -> bool {
+        match &self.outputs {
+            Some(Form::Short(count)) => *count > 0,
+            Some(Form::Long(outputs)) => !outputs.is_empty(),
+            None => false,
         }
     }
 

@@ -1,8 +1,10 @@
 //! Finds and reads scenario files. Every error names the file, and the line where there is one.
 
+use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -115,6 +117,13 @@ fn load(file: &Path, topology: &Topology) -> Result<Scenario, String> {
                    hint: add a step such as `{ expect = { dead-letters = 0 } }` to `steps`";
         return Err(located(0, why));
     }
+    if let Some(line) = line_of_unknown_key(&steps) {
+        return Err(format!(
+            "{}:{line}: no `send` has the `key` of this step, so it matches no record\n\
+             hint: correct the key, or leave it out to select all records",
+            file.display()
+        ));
+    }
     let stem = file.file_stem().unwrap_or_default().to_string_lossy();
     Ok(Scenario {
         name: document.name.unwrap_or_else(|| stem.into_owned()),
@@ -122,6 +131,24 @@ fn load(file: &Path, topology: &Topology) -> Result<Scenario, String> {
         pipeline: pipeline.clone(),
         steps,
     })
+}
+
+/// A mistyped key would disable its `handler` step, and satisfy every `expect` of 0.
+fn line_of_unknown_key(steps: &[(usize, Step)]) -> Option<usize> {
+    let mut known = HashSet::new();
+    for (_, step) in steps {
+        if let Step::Send(records) = step {
+            known.extend(records.iter().filter_map(|record| record.key));
+        } else if let Step::Expect(expect) = step
+            && expect.needs_output()
+        {
+            // A handler can give an output any key.
+            known.extend(step.key().map(Bytes::copy_from_slice));
+        }
+    }
+    let is_unknown = |step: &Step| step.key().is_some_and(|key| !known.contains(key));
+    let (line, _) = steps.iter().find(|(_, step)| is_unknown(step))?;
+    Some(*line)
 }
 
 fn select<'a>(topology: &'a Topology, name: Option<&str>) -> Result<&'a Pipeline, String> {

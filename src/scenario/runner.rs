@@ -14,7 +14,6 @@ use super::report::{Failure, Report};
 use super::responder::{Mode, ScriptedResponder};
 use super::step::Step;
 use super::timeline::Narrator;
-use super::value::Text;
 use crate::driver::{self, Driver, DriverError, Force};
 use crate::runtime::clock::Clock;
 use redrive_core::config::options::DefaultId;
@@ -119,12 +118,11 @@ impl<'a> Runner<'a> {
             Step::Crash(calls) => self.responder.crashes.push((line, calls.key.clone())),
             Step::Replay(cases) => {
                 let force = if cases.force { Force::Yes } else { Force::No };
-                let key = cases.key.as_ref().map(Text::as_bytes);
-                self.driver.replay(key, force)?;
+                self.driver.replay(step.key(), force)?;
                 self.driver.settle(&mut self.responder)?;
             }
-            Step::Close(cases) => {
-                self.driver.close(cases.key.as_ref().map(Text::as_bytes))?;
+            Step::Close(_) => {
+                self.driver.close(step.key())?;
                 self.driver.settle(&mut self.responder)?;
             }
             Step::Expect(expect) => {

@@ -112,6 +112,18 @@ struct RuleTable {
 }
 
 impl Step {
+    /// The key that restricts the step to some records.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        let key = match self {
+            Self::Handler(rule) => &rule.key,
+            Self::Crash(selection) | Self::Close(selection) => &selection.key,
+            Self::Replay(replay) => &replay.key,
+            Self::Expect(expect) => &expect.key,
+            Self::Send(_) | Self::Wait(_) => return None,
+        };
+        key.as_ref().map(Text::as_bytes)
+    }
+
     /// Checks what the types cannot, and reads the file that the step names.
     pub(super) fn complete(&mut self, directory: &Path) -> Result<(), String> {
         match self {

@@ -3,6 +3,7 @@
 use super::{HTTP, Project, SEND, scripted};
 
 const EXPECT: &str = "{ expect = { outputs = 1 } }";
+const NO_SUCH_KEY: &str = "no `send` has the `key` of this step";
 
 #[test]
 fn an_invalid_step_is_reported_with_its_line_and_a_hint() {
@@ -40,6 +41,12 @@ fn an_invalid_step_is_reported_with_its_line_and_a_hint() {
             "does not start with `/`",
         ),
         ("{ wait = “1s” }", "typographic quotes"),
+        ("{ handler = { status = 503, key = 'A' } }", NO_SUCH_KEY),
+        ("{ expect = { key = 'b', dead-letters = 0 } }", NO_SUCH_KEY),
+        ("{ expect = { key = 'a ', outputs = [] } }", NO_SUCH_KEY),
+        ("{ crash = { key = 'b' } }", NO_SUCH_KEY),
+        ("{ replay = { key = 'b' } }", NO_SUCH_KEY),
+        ("{ close = { key = 'b' } }", NO_SUCH_KEY),
     ] {
         let run = scripted("", &[SEND, step, EXPECT]);
         run.assert(2, "error: scenarios/one.toml:3: ");
@@ -57,6 +64,19 @@ fn a_run_that_could_not_fail_is_an_error() {
         .run(&["x.toml"])
         .assert(2, "no scenarios at `x.toml`");
     scripted("", &[SEND]).assert(2, "has no `expect`");
+}
+
+#[test]
+fn a_step_may_name_a_numbered_key_or_the_key_of_an_expected_output() {
+    let send = "{ send = { key = 'k{n}', text = '', count = 3 } }";
+    let unsent = "{ expect = { key = 'k3', calls = 0 } }";
+    scripted("", &[unsent, send]).assert(0, "1 passed");
+    let beyond = "{ expect = { key = 'k4', calls = 0 } }";
+    scripted("", &[send, beyond]).assert(2, NO_SUCH_KEY);
+
+    let before = "{ expect = { key = 'receipt', outputs = 0 } }";
+    let after = "{ expect = { key = 'receipt', outputs = 1 } }";
+    scripted("", &[before, SEND, after]).assert(1, "outputs: expected 1, found 0");
 }
 
 #[test]
