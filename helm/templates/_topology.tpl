@@ -9,7 +9,13 @@
 {{- with $given.Error -}}
 {{- fail (printf "topology: Helm cannot parse it as TOML: %s; hint: run `redrive check -f FILE` for details" .) -}}
 {{- end -}}
+{{- with include "redrive.firstNonTable" (list $given "") -}}
+{{- fail (printf "topology: `%s` must be a table; hint: run `redrive check -f FILE` for the line to write" .) -}}
+{{- end -}}
 {{- with .Values.topologyOverrides -}}
+{{- with include "redrive.firstNonTable" (list . "") -}}
+{{- fail (printf "topologyOverrides.%s: expected a table; hint: nest the keys to change under it, as `KEY: VALUE`; docs/reference/topology.md lists them" .) -}}
+{{- end -}}
 {{- include "redrive.override" (list $given . "topologyOverrides") -}}
 {{- $text = toToml $given -}}
 {{- end -}}
@@ -31,6 +37,25 @@
 {{- end -}}
 {{- end -}}
 {{- $text -}}
+{{- end -}}
+
+{{/*
+The path of the first value that the templates read as a table, and that is none. Takes a list of a table and the prefix of its paths.
+The pattern names those tables. redrive checks all others itself.
+*/}}
+{{- define "redrive.firstNonTable" -}}
+{{- $found := "" -}}
+{{- range $key, $value := first . -}}
+{{- $path := print (last $) (ternary (quote $key) $key (contains "." $key)) -}}
+{{- if and (not $found) (regexMatch `^(http|pipeline|(defaults|pipeline\.([^."]+|"[^"]+"))(\.workers)?)$` $path) -}}
+{{- if kindIs "map" $value -}}
+{{- $found = include "redrive.firstNonTable" (list $value (print $path ".")) -}}
+{{- else -}}
+{{- $found = $path -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $found -}}
 {{- end -}}
 
 {{/* Converts a topology duration to seconds, rounded up. Empty if the value comes from outside the file or has an unknown unit. */}}

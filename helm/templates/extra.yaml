@@ -1,21 +1,18 @@
 {{- include "redrive.completeValues" . -}}
 {{- range $index, $entry := .Values.extraObjects }}
-{{- $text := tpl (ternary . (toYaml .) (kindIs "string" .)) $ | trim }}
-{{- if $.Values.commonAnnotations }}
 {{- /* A text can hold several documents. */}}
-{{- range regexSplit `(?m)^---(\s|$)` $text -1 }}
-{{- with $object := fromYaml . }}
+{{- range $text := regexSplit `(?m)^---(\s|$)` (tpl (ternary . (toYaml .) (kindIs "string" .)) $ | trim) -1 }}
+{{- with $object := fromYaml $text }}
 {{- with .Error }}
-{{- fail (printf "extraObjects[%d]: invalid YAML: %s" $index .) }}
+{{- fail (printf "extraObjects[%d]: invalid YAML: %s; hint: write a Kubernetes object, as a map or as YAML text" $index .) }}
 {{- end }}
-{{- $metadata := .metadata | default dict }}
-{{- $_ := set $metadata "annotations" (mergeOverwrite dict $.Values.commonAnnotations ($metadata.annotations | default dict)) }}
----
-{{ toYaml $object }}
+{{- with $.Values.commonAnnotations }}
+{{- $metadata := $object.metadata | default dict }}
+{{- $_ := set $metadata "annotations" (mergeOverwrite dict . ($metadata.annotations | default dict)) }}
+{{- $text = toYaml $object }}
 {{- end }}
-{{- end }}
-{{- else }}
 ---
 {{ $text }}
+{{- end }}
 {{- end }}
 {{- end }}

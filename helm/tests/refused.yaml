@@ -16,6 +16,16 @@
 "topology: `edition = 2` is required; hint: in a new file, write `edition = 2`": {values: {topology: "[pipeline.a]\nsource = 'a'"}}
 "a running deployment must first follow the upgrade step": {values: {topology: "edition = 1\n[pipeline.a]\nsource = 'a'"}}
 "topology: this version of the chart reads only edition 2": {values: {topology: "edition = 3\n[pipeline.a]\nsource = 'a'"}}
+"topologyOverrides.http: expected a table": {values: {topologyOverrides: {http: x}}}
+"topologyOverrides.defaults: expected a table": {values: {topologyOverrides: {defaults: false}}}
+"topologyOverrides.pipeline: expected a table": {values: {topologyOverrides: {pipeline: [{name: orders}]}}}
+"topologyOverrides.pipeline.orders: expected a table": {values: {topologyOverrides: {pipeline: {orders: ""}}}}
+"topologyOverrides.pipeline.orders.workers: expected a table": {values: {topologyOverrides: {pipeline: {orders: {workers: 4}}}}}
+"topologyOverrides.pipeline.\"orders.retry.tiers\": expected a table": {values: {topologyOverrides: {pipeline: {orders.retry.tiers: [1s]}}}}
+"topology: `http` must be a table": {values: {topology: "edition = 2\nhttp = ':9400'\n[pipeline.a]\nsource = 'a'"}}
+"topology: `defaults.workers` must be a table": {values: {topology: "edition = 2\ndefaults.workers = 4\n[pipeline.a]\nsource = 'a'"}}
+"topology: `pipeline.source` must be a table": {values: {topology: "edition = 2\n[pipeline]\nsource = 'a'"}}
+"topology: `pipeline` must be a table": {values: {topology: "edition = 2\n[[pipeline]]\nsource = 'a'", topologyOverrides: {app: shop}}}
 "topology: no `[pipeline.NAME]` table": {values: {topology: "edition = 2\napp = 'shop'"}}
 "ports.http: port 9400 is not reachable": {values: {topology: "edition = 2\nhttp.listen = '127.0.0.1:9400'\n[pipeline.a]\nsource = 'a'"}}
 "`http.listen` in the topology is `localhost:9400`": {values: {topology: "edition = 2\nhttp.listen = 'localhost:9400'\n[pipeline.a]\nsource = 'a'"}}
@@ -56,4 +66,5 @@
 "topologyOverrides.a.b: Helm rounds a number of this size": {values: {topologyOverrides: {a: {b: -9007199254740993}}}}
 # Without its only key, this rule would allow all traffic.
 "at '/networkPolicy/egress/kafka/0/to': got null": {values: {networkPolicy: {egress: {kafka: [{to: null}]}}}}
+"extraObjects[1]: invalid YAML": {values: {extraObjects: ["# nothing", secret.yaml]}}
 "extraObjects[0]: invalid YAML": {values: {commonAnnotations: {a: b}, extraObjects: ["a: ["]}}
