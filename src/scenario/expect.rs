@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 use super::report::time;
 use super::responder::Request;
@@ -313,9 +313,7 @@ pub(super) fn same_value(one: Option<&Bytes>, other: Option<&Bytes>) -> bool {
 /// Unlike `==`, takes 5 and 5.0 for one number, as most languages do.
 fn same_json(one: &Value, other: &Value) -> bool {
     match (one, other) {
-        (Value::Number(one), Value::Number(other)) if one.is_f64() != other.is_f64() => {
-            one.as_f64() == other.as_f64()
-        }
+        (Value::Number(one), Value::Number(other)) => digits(one) == digits(other),
         (Value::Array(one), Value::Array(other)) => {
             let mut pairs = one.iter().zip(other);
             one.len() == other.len() && pairs.all(|(one, other)| same_json(one, other))
@@ -327,5 +325,14 @@ fn same_json(one: &Value, other: &Value) -> bool {
             one.len() == other.len() && one.iter().all(is_in_other)
         }
         _ => one == other,
+    }
+}
+
+/// As a float, an integer above 2^53 would equal its neighbours.
+fn digits(number: &Number) -> String {
+    match number.as_f64() {
+        // The addition turns -0 into 0.
+        Some(float) if number.is_f64() => (float + 0.0).to_string(),
+        Some(_) | None => number.to_string(),
     }
 }

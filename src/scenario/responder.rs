@@ -1,6 +1,6 @@
 //! Responds to the driver's calls: as the `handler` steps say, or through the real handler.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -50,7 +50,10 @@ pub(super) struct ScriptedResponder<'a> {
     scripted: AnyHandler,
     script: Script,
     recording: Recording,
-    rules: Vec<Rule>,
+    /// Each with the index of its step.
+    rules: Vec<(usize, Rule)>,
+    /// The indexes of the steps that script a response or a fault, and have applied to no call.
+    pub(super) unused: BTreeSet<usize>,
     /// The first successful outputs of each idempotency key.
     applied: BTreeMap<Bytes, Vec<Output>>,
     /// The line and the key of each `crash` step that still waits for its call.
@@ -106,6 +109,7 @@ impl<'a> ScriptedResponder<'a> {
             script,
             recording,
             rules: Vec::new(),
+            unused: BTreeSet::new(),
             applied: BTreeMap::new(),
             crashes: Vec::new(),
             requests: Vec::new(),
@@ -114,27 +118,33 @@ impl<'a> ScriptedResponder<'a> {
         })
     }
 
-    pub(super) fn add_rule(&mut self, rule: Rule) {
+    pub(super) fn add_rule(&mut self, step: usize, rule: Rule) {
         if rule.times.is_none() {
             self.rules
-                .retain(|earlier| rule.key.is_some() && earlier.key != rule.key);
+                .retain(|(_, earlier)| rule.key.is_some() && earlier.key != rule.key);
         }
-        self.rules.push(rule);
+        if !matches!(rule.action, Action::Ok) {
+            self.unused.insert(step);
+        }
+        self.rules.push((step, rule));
     }
 
     /// Uses up the first matching rule with `times`, or else finds the last one without.
     fn next_rule(&mut self, deliveries: &[Delivery]) -> Option<Rule> {
         let applies = |rule: &Rule| selects(rule.key.as_ref(), deliveries);
-        let is_counted = |rule: &Rule| rule.times.is_some() && applies(rule);
-        let Some(index) = self.rules.iter().position(is_counted) else {
-            return self.rules.iter().rfind(|rule| applies(rule)).cloned();
-        };
-        let rule = self.rules.get_mut(index)?;
-        rule.times = NonZeroUsize::new(rule.times?.get() - 1);
-        Some(match rule.times {
-            Some(_) => rule.clone(),
-            None => self.rules.remove(index),
-        })
+        let mut rules = self.rules.iter();
+        let counted = rules.position(|(_, rule)| rule.times.is_some() && applies(rule));
+        let index = counted.or_else(|| self.rules.iter().rposition(|(_, rule)| applies(rule)))?;
+        let (step, rule) = self.rules.get_mut(index)?;
+        self.unused.remove(step);
+        let next = rule.clone();
+        if let Some(times) = rule.times {
+            rule.times = NonZeroUsize::new(times.get() - 1);
+            if rule.times.is_none() {
+                self.rules.remove(index);
+            }
+        }
+        Some(next)
     }
 
     /// Makes one call for `deliveries`, and applies the step that matches it.

@@ -90,22 +90,28 @@ impl<'a> Runner<'a> {
 
     /// The error has the line of its step.
     fn run(&mut self, scenario: &Scenario) -> Result<(), (usize, Stop)> {
-        for (line, step) in &scenario.steps {
-            let result = self.step(*line, step);
+        for (index, (line, step)) in scenario.steps.iter().enumerate() {
+            let result = self.step(index, *line, step);
             if let Some(conflict) = self.responder.conflict.take() {
                 return Err((*line, Stop::Differs(vec![conflict])));
             }
             result.map_err(|stop| (*line, stop))?;
         }
-        let Some((line, _)) = self.responder.crashes.first() else {
-            return Ok(());
-        };
-        let why = "the worker never crashed, because no matching call reached the handler\n\
-                   hint: put `crash` before the step that causes the call";
-        Err((*line, Stop::Failed(why.to_owned())))
+        if let Some((line, _)) = self.responder.crashes.first() {
+            let why = "the worker never crashed, because no matching call reached the handler\n\
+                       hint: put `crash` before the step that causes the call";
+            return Err((*line, Stop::Failed(why.to_owned())));
+        }
+        let unused = self.responder.unused.first();
+        if let Some((line, _)) = unused.and_then(|index| scenario.steps.get(*index)) {
+            let why = "no call got the response of this step\n\
+                       hint: put `handler` before the step that causes the call, or remove it";
+            return Err((*line, Stop::Failed(why.to_owned())));
+        }
+        Ok(())
     }
 
-    fn step(&mut self, line: usize, step: &Step) -> Result<(), Stop> {
+    fn step(&mut self, index: usize, line: usize, step: &Step) -> Result<(), Stop> {
         match step {
             Step::Send(records) => {
                 for record in records.iter() {
@@ -113,7 +119,7 @@ impl<'a> Runner<'a> {
                 }
                 self.driver.settle(&mut self.responder)?;
             }
-            Step::Handler(rule) => self.responder.add_rule(rule.clone()),
+            Step::Handler(rule) => self.responder.add_rule(index, rule.clone()),
             Step::Wait(time) => self.driver.wait(time.0, &mut self.responder)?,
             Step::Crash(calls) => self.responder.crashes.push((line, calls.key.clone())),
             Step::Replay(cases) => {

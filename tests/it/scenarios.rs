@@ -143,12 +143,13 @@ fn faults_have_the_classes_of_real_ones() {
 fn counted_steps_are_used_up_in_order_before_the_standing_one() {
     let steps = [
         "{ handler = { status = 400, times = 9 } }",
+        "{ send = { key = 'b', text = '0' } }",
         "{ handler = { status = 200, text = 'standing' } }",
         "{ handler = { status = 200, text = 'first', times = 2 } }",
         "{ handler = { status = 200, text = 'second', times = 1 } }",
         "{ send = { key = 'a', text = '{n}', count = 4, headers = { tenant = 't{n}' } } }",
         "{ expect = { outputs = [{ text = 'first' }, { text = 'first' }, { text = 'second' }, { text = 'standing' }] } }",
-        "{ expect = { calls = [{ text = '1' }, {}, {}, { json = 4, headers = { Tenant = 't4' } }] } }",
+        "{ expect = { key = 'a', calls = [{ text = '1' }, {}, {}, { json = 4, headers = { Tenant = 't4' } }] } }",
     ];
     scripted("handler.http.forward-headers = ['tenant']", &steps).assert(0, "1 passed");
 }
@@ -246,6 +247,25 @@ fn a_step_without_effect_fails_the_scenario() {
     scripted("", &crash).assert(1, "one.toml:3\n  the worker never crashed");
     let replay = [SEND, "{ replay = {} }", "{ expect = { outputs = 1 } }"];
     scripted("", &replay).assert(1, "one.toml:3\n");
+    for late in [
+        "{ handler = { status = 503 } }, { handler = 'ok' }",
+        "{ handler = { fault = 'lose-response', times = 1 } }",
+    ] {
+        let steps = [
+            SEND,
+            late,
+            "{ wait = '2m' }",
+            "{ expect = { outputs = 1 } }",
+        ];
+        scripted("", &steps).assert(1, "one.toml:3\n  no call got the response of this step");
+    }
+}
+
+#[test]
+fn an_integer_differs_from_the_float_that_rounds_it() {
+    let send = "{ send = { text = '9007199254740992.0' } }";
+    let rounded = "{ expect = { outputs = [{ json = 9007199254740993 }] } }";
+    scripted("", &[send, rounded]).assert(1, "json of output 1: expected 9007199254740993");
 }
 
 #[test]
