@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{self, CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde::Deserialize;
+use serde::de::value::{Error as ValueError, StrDeserializer};
 
 use super::expect::Expect;
 use super::value::{Form, Json, Span, Text};
@@ -56,7 +57,7 @@ pub(super) struct Records {
 
 /// The response to some of the next calls.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(try_from = "Form<Fault, RuleTable>")]
+#[serde(try_from = "Form<Text, RuleTable>")]
 pub(super) struct Rule {
     pub(super) action: Action,
     pub(super) key: Option<Text>,
@@ -86,10 +87,7 @@ pub(super) struct Replay {
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(
-    rename_all = "kebab-case",
-    expecting = "a word, or a table such as `{ status = 503 }`"
-)]
+#[serde(rename_all = "kebab-case")]
 enum Fault {
     Ok,
     Refused,
@@ -199,13 +197,22 @@ impl Records {
     }
 }
 
-impl TryFrom<Form<Fault, RuleTable>> for Rule {
+impl TryFrom<Form<Text, RuleTable>> for Rule {
     type Error = String;
 
-    fn try_from(form: Form<Fault, RuleTable>) -> Result<Self, String> {
+    fn try_from(form: Form<Text, RuleTable>) -> Result<Self, String> {
         let table = match form {
-            Form::Short(fault) => RuleTable {
-                fault: Some(fault),
+            Form::Short(Text(word)) if word.parse::<u16>().is_ok() => {
+                return Err(format!(
+                    "`handler` takes a word or a table, found a number\n\
+                     hint: write `handler = {{ status = {word} }}`"
+                ));
+            }
+            Form::Short(Text(word)) => RuleTable {
+                fault: Some(
+                    Fault::deserialize(StrDeserializer::<ValueError>::new(&word))
+                        .map_err(|error| error.to_string())?,
+                ),
                 ..RuleTable::default()
             },
             Form::Long(table) => table,

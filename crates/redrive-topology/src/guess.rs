@@ -110,9 +110,8 @@ fn advice<'a>(
     code: Code,
     shown: &mut Vec<KeyPath>,
 ) -> Option<Advice<'a>> {
-    if let Some(hint) = unnamed_pipeline(path, field) {
-        let edits = Vec::new();
-        return Some(Advice { hint, edits });
+    if let Some(advice) = unnamed_pipeline(path, field) {
+        return Some(advice);
     }
     let (_, table) = path.split_last()?;
     let places = place::all(root, keys, table);
@@ -153,15 +152,29 @@ fn advice<'a>(
         .or_else(|| renamed.first().map(moved))
 }
 
-/// The hint for `[[pipeline]]`, and for a key directly in `[pipeline]`.
-fn unnamed_pipeline(path: &[String], field: &Field<'_>) -> Option<String> {
-    let is_unnamed = match path {
-        [top] => field.value.is_array() && top.trim_end_matches('s') == "pipeline",
-        [top, _] => top == "pipeline",
-        _ => false,
+/// The advice for `[[pipeline]]`, and for a key directly in `[pipeline]`.
+fn unnamed_pipeline<'a>(path: &[String], field: &Field<'a>) -> Option<Advice<'a>> {
+    const RULE: &str = "each pipeline is a table with its name";
+    let (top, first) = match path {
+        [top] if top.trim_end_matches('s') == "pipeline" => (top, field.value.as_array()?.first()),
+        [top, _] if top == "pipeline" => (top, None),
+        _ => return None,
     };
-    is_unnamed
-        .then(|| "each pipeline is a table with its name, like `[pipeline.orders]`".to_owned())
+    let Some(first) = first.map(Spanned::get_ref).filter(|first| first.is_table()) else {
+        return Some(Advice {
+            hint: format!("{RULE}, like `[pipeline.orders]`"),
+            edits: Vec::new(),
+        });
+    };
+    let name = first.as_table()?.get("name");
+    let name = name.and_then(|name| name.get_ref().as_str());
+    let table = vec!["pipeline".to_owned(), name.unwrap_or("NAME").to_owned()];
+    let header = joined(&table);
+    let remark = name.map_or("", |_| ", and remove `name`");
+    Some(Advice {
+        hint: format!("write `[{header}]` instead of `[[{top}]]`{remark}: {RULE}"),
+        edits: vec![(table, Edit::Move(first))],
+    })
 }
 
 /// The advice for the values of one misfit in `table`.

@@ -21,6 +21,8 @@ fn an_invalid_step_is_reported_with_its_line_and_a_hint() {
             "hint: use one of `key`, `attempt`",
         ),
         ("{ handler = 'time-out' }", "did you mean `timeout`?"),
+        ("{ handler = 503 }", "write `handler = { status = 503 }`"),
+        ("{ handler = '429' }", "write `handler = { status = 429 }`"),
         ("{ handler = { times = 2 } }", "either `status` or `fault`"),
         ("{ handler = { status = 99 } }", "invalid status 99"),
         ("{ wait = 10 }", "it has no unit"),

@@ -106,6 +106,24 @@ fn the_line_goes_under_the_header_of_the_handler_that_the_file_has() {
 }
 
 #[test]
+fn a_list_of_pipelines_gets_the_header_to_write() {
+    for (guess, start) in [
+        (
+            "[[pipeline]]\nname = 'pay'",
+            "write `[pipeline.pay]` instead of `[[pipeline]]`, and remove `name`:",
+        ),
+        (
+            "[[pipelines]]",
+            "write `[pipeline.NAME]` instead of `[[pipelines]]`:",
+        ),
+    ] {
+        let problem = only_problem(&BASE.replace("[pipeline.p]", guess));
+        let hint = problem.hint.unwrap_or_default();
+        assert!(hint.starts_with(start), "{guess}: {hint}");
+    }
+}
+
+#[test]
 fn a_guess_does_not_hide_another_mistake() {
     let text = file("source", "topic = 'in'").replace("start = 'latest'\n", "");
     let problems = Topology::compile(&text, "f", &Given).unwrap_err();
