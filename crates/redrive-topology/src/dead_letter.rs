@@ -94,7 +94,7 @@ fn looks_like_a_pattern(name: &str) -> bool {
 
 /// The steps of a JSONPath after its `$`: `.name`, `['name']`, `[0]` and `[*]`. `None` for filters,
 /// slices and inner `..`.
-fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
+pub(crate) fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
     let mut steps = Vec::new();
     while !path.is_empty() {
         let (step, rest) = if let Some(bracketed) = path.strip_prefix('[') {

@@ -14,6 +14,7 @@ use self::line::Line;
 use self::name::{Likeness, Spelling};
 use self::place::Place;
 use crate::code::Code;
+use crate::dead_letter::DEAD_LETTER;
 use crate::diagnostic::MAX_SHOWN;
 use crate::kafka::{self, property_name};
 use crate::parser::Parser;
@@ -55,6 +56,9 @@ pub(crate) fn advise<'a>(
     for field in Section::root(root, parser).fields() {
         find_misfits(vec![field.name.to_owned()], field, &mut misfits);
     }
+    // `"a.b"` and `a.b` have the same path in messages. The quoted key is the misfit.
+    misfits.sort_by_key(|(path, field, _)| (field.path.clone(), path.len()));
+    misfits.dedup_by_key(|(_, field, _)| field.path.clone());
     misfits.sort_by_key(|(_, field, _)| field.at.start);
     let mut edits = Vec::new();
     for (index, (path, field, code)) in misfits.iter().enumerate() {
@@ -119,20 +123,19 @@ fn advice<'a>(
     if !places.iter().any(|place| place.is_in(table)) {
         return None;
     }
+    let special = quoted_path(root, &places, table, field)
+        .or_else(|| dead_letter_switch(&places, table, &leaves(path, field)));
+    if special.is_some() {
+        return special;
+    }
+    let whole = [(path.to_vec(), field.clone())];
     if !field.is_plain_table() {
         let least = if code == Code::WrongType {
             Likeness::Synonym
         } else {
             Likeness::NearElsewhere
         };
-        return lines(
-            root,
-            &places,
-            table,
-            &[(path.to_vec(), field.clone())],
-            least,
-            shown,
-        );
+        return lines(root, &places, table, &whole, least, shown);
     }
     let leaves = leaves(path, field);
     let spelling = Spelling::of(path, table);
@@ -146,6 +149,13 @@ fn advice<'a>(
         edits: vec![(place.path.clone(), Edit::Move(field.value))],
     };
     let fitting = renamed.iter().find(|place| place.takes_keys_of(field));
+    if let Some(place) = fitting
+        && place.is_choice()
+        && Line::with_value(place, field, None).is_some()
+    {
+        let only = std::slice::from_ref(*place);
+        return lines(root, only, table, &whole, Likeness::NearElsewhere, shown);
+    }
     fitting
         .map(moved)
         .or_else(|| lines(root, &places, table, &leaves, Likeness::Elsewhere, shown))
@@ -177,6 +187,46 @@ fn unnamed_pipeline<'a>(path: &[String], field: &Field<'a>) -> Option<Advice<'a>
     })
 }
 
+/// The advice for a declared path that is written as one quoted key.
+fn quoted_path<'a>(
+    root: &DeTable<'_>,
+    places: &[Place],
+    table: &[String],
+    field: &Field<'a>,
+) -> Option<Advice<'a>> {
+    let (tables, key) = field.name.rsplit_once('.')?;
+    let mut nested = table.to_vec();
+    nested.extend(tables.split('.').map(str::to_owned));
+    let is_meant = |place: &&Place| place.is_in(&nested) && place::is_key(key, place.entry.name);
+    let place = places.iter().find(is_meant)?;
+    let name = field.name;
+    let mut hint =
+        format!("a quoted key is one key: write `{name}` without the quotes, or nest it");
+    let mut edits = Vec::new();
+    if place::lookup(root, &place.path).is_some() {
+        hint.push_str(&format!(", and merge it with the other `{key}`"));
+    } else {
+        edits.push((place.path.clone(), Edit::Move(field.value)));
+    }
+    Some(Advice { hint, edits })
+}
+
+/// The advice for `dlq = true` and `dead-letter.enabled = false`.
+fn dead_letter_switch<'a>(
+    places: &[Place],
+    table: &[String],
+    values: &[(KeyPath, Field<'_>)],
+) -> Option<Advice<'a>> {
+    let [(path, field)] = values else { return None };
+    line::switch(field)?;
+    let matches = Spelling::of_switch(path, table).matches(places, Likeness::Elsewhere);
+    let is_meant = |place: &&Place| place.entry.name == DEAD_LETTER.name();
+    matches.iter().any(is_meant).then(|| Advice {
+        hint: "dead letters are always on: remove the key".to_owned(),
+        edits: Vec::new(),
+    })
+}
+
 /// The advice for the values of one misfit in `table`.
 fn lines<'a>(
     root: &DeTable<'_>,
@@ -204,10 +254,20 @@ fn lines<'a>(
                 parts.push(format!("`{}` is already set", joined(&line.path)));
             }
             Some(line) => {
+                let mut hint = line.hint(root, field.parser);
                 if line.repeats_value {
                     shown.push(path.clone());
+                    // A synonym has won, but the guess may also be a key in the wrong table.
+                    let is_namesake =
+                        |line: &Line| line.path.last().is_some_and(|key| spelling.ends_with(key));
+                    if !is_namesake(&line)
+                        && let Some(other) = matches.iter().filter_map(own).find(is_namesake)
+                        && !other.is_set(root, path)
+                    {
+                        hint = format!("{hint}, or {}", other.hint(root, field.parser));
+                    }
                 }
-                parts.push(line.hint(root, field.parser));
+                parts.push(hint);
                 edits.push((line.path, Edit::Write(line.value)));
             }
             None => match property.as_deref().and_then(property_hint) {

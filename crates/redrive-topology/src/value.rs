@@ -385,7 +385,7 @@ fn is_same_word(typed: &str, word: &str) -> bool {
 }
 
 /// Parses the boolean spellings that are common in environment variables.
-fn boolean(text: &str) -> Option<bool> {
+pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Some(true),
         "false" | "no" | "off" | "0" => Some(false),

@@ -4,16 +4,20 @@ use toml::de::{DeTable, DeValue};
 
 use super::place::{Place, alternatives, is_key, is_required, keys_of, lookup};
 use super::{KeyPath, extended, joined};
+use crate::dead_letter::json_path_steps;
 use crate::kafka::{self, property_name::KNOWN};
 use crate::parser::Parser;
 use crate::secret::holds_secret;
 use crate::section::Field;
-use crate::shape::{Entry, Shape};
-use crate::value::scalar;
+use crate::shape::{Entry, Shape, TableKeys};
+use crate::value::{boolean, scalar};
 use crate::variable::{self, is_private_url, key_text, quoted};
 
 /// An example of a list of durations.
 const DELAYS: &str = r#"["5s", "1m", "10m"]"#;
+
+/// The keywords that turn a setting off.
+const OFF_WORDS: [&str; 3] = ["none", "off", "never"];
 
 /// A key with its value as TOML.
 pub(super) struct Line {
@@ -141,19 +145,38 @@ impl Line {
             return Self::fitted(path, shape, &only, unit);
         }
         if let Shape::Choice(table) = shape {
-            let text = field.value.as_str()?;
-            let key = if text.starts_with('/') {
-                "json"
-            } else {
-                "header"
-            };
-            let fits = table.contains(key) && !variable::has_variable(text);
-            return fits.then(|| Self::new(path, format!("{{ {key} = {} }}", quoted(text))));
+            return Self::record_part(path, *table, field);
         }
         if keys_of(shape).is_some() || matches!(shape, Shape::Map(_) | Shape::ClientProperties) {
             return None;
         }
         Self::scalar(path, shape, field, unit)
+    }
+
+    /// The line for a key that names a header or a field of the record.
+    fn record_part(path: &[String], table: TableKeys, field: &Field<'_>) -> Option<Self> {
+        let (chosen, text) = match field.children().as_slice() {
+            [(key, part)] => (Some(key.clone()), part.value.as_str()?),
+            _ => (None, field.value.as_str()?),
+        };
+        let is_path = text.starts_with(['/', '$', '.']);
+        let key = chosen
+            .as_deref()
+            .unwrap_or(if is_path { "json" } else { "header" });
+        if !table.contains(key) || variable::has_variable(text) {
+            return None;
+        }
+        let form = |key: &str| match key {
+            "json" => format!("{{ json = {} }}", quoted(&json_pointer(text))),
+            _ => format!("{{ {key} = {} }}", quoted(text)),
+        };
+        let mut line = Self::new(path, form(key));
+        if chosen.is_none() && !is_path {
+            let others = table.names().filter(|name| ["json", "avro"].contains(name));
+            let others: Vec<_> = others.map(form).collect();
+            line.remark = format!(" (for a field of the value, `{}`)", others.join("` or `"));
+        }
+        Some(line)
     }
 
     fn scalar(
@@ -206,9 +229,11 @@ impl Line {
                 }
                 return Some(line);
             }
-            (Shape::Words(words), DeValue::String(_)) => {
+            (Shape::Words(words), DeValue::String(_) | DeValue::Boolean(_)) => {
                 let typed = text.to_ascii_lowercase().replace('_', "-");
-                quoted(words.words().into_iter().find(|word| *word == typed)?)
+                let is_off = switch(field) == Some(false);
+                let is_meant = |word: &&str| *word == typed || is_off && OFF_WORDS.contains(word);
+                quoted(words.words().into_iter().find(is_meant)?)
             }
             (Shape::Integer, DeValue::String(_)) => text.parse::<u64>().ok()?.to_string(),
             (Shape::Integer | Shape::Fraction | Shape::Edition, DeValue::Integer(_))
@@ -225,6 +250,26 @@ impl Line {
             _ => return None,
         };
         Some(Self::new(path, value))
+    }
+}
+
+/// The meaning of a boolean, or of a string such as `"off"`.
+pub(super) fn switch(field: &Field<'_>) -> Option<bool> {
+    let value = field.value;
+    value.as_bool().or_else(|| boolean(value.as_str()?))
+}
+
+/// The JSON pointer for a JSONPath or a dotted name, or a placeholder if it names several fields.
+fn json_pointer(text: &str) -> String {
+    if text.starts_with('/') {
+        return text.to_owned();
+    }
+    match json_path_steps(text.strip_prefix('$').unwrap_or(text)) {
+        Some(steps) if !steps.contains(&"*") => steps
+            .iter()
+            .flat_map(|step| ["/".to_owned(), step.replace('~', "~0").replace('/', "~1")])
+            .collect(),
+        Some(_) | None => "/…".to_owned(),
     }
 }
 

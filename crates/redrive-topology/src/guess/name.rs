@@ -52,6 +52,9 @@ const GROUP: [&str; 3] = ["group", "consumergroup", "groupid"];
 /// Words that other tools put into a name, and that do not tell keys apart.
 const FILLERS: [&str; 6] = ["kafka", "franz", "spring", "consumer", "client", "redrive"];
 
+/// Words that make a name a switch, as in `dlq.enabled`.
+const SWITCHES: [&str; 3] = ["enable", "enabled", "use"];
+
 /// Last words that give the unit of a number.
 const UNITS: [(&str, &str); 5] = [
     ("ms", "ms"),
@@ -84,10 +87,7 @@ pub(super) struct Spelling<'a> {
 
 impl<'a> Spelling<'a> {
     pub(super) fn of(path: &[String], table: &'a [String]) -> Self {
-        let keys = match path {
-            [top, _, rest @ ..] if top == "pipeline" => rest,
-            _ => path,
-        };
+        let keys = within_pipeline(path);
         let segments: Vec<_> = keys.iter().flat_map(|key| key.split('.')).collect();
         // No declared path is longer.
         let first = segments.len().saturating_sub(6);
@@ -125,6 +125,18 @@ impl<'a> Spelling<'a> {
             forms,
             unit: unit.map(|(_, unit)| *unit),
         }
+    }
+
+    /// The name of what a switch at `path` turns on.
+    pub(super) fn of_switch(path: &[String], table: &'a [String]) -> Self {
+        let mut name = words(&within_pipeline(path).join("-").replace('.', "-"));
+        name.retain(|word| !SWITCHES.contains(&word.as_str()) && word != "defaults");
+        Self::of(&[name.join("-")], table)
+    }
+
+    /// Whether the guess ends with the name `key`.
+    pub(super) fn ends_with(&self, key: &str) -> bool {
+        self.forms.iter().any(|form| form.concat() == compact(key))
     }
 
     /// The places that are at least as alike as `least`, best first.
@@ -207,6 +219,13 @@ impl<'a> Spelling<'a> {
             // Short words are near too many keys.
             (guess.len() > 6).then_some(Likeness::NearElsewhere)
         }
+    }
+}
+
+fn within_pipeline(path: &[String]) -> &[String] {
+    match path {
+        [top, _, rest @ ..] if top == "pipeline" => rest,
+        _ => path,
     }
 }
 

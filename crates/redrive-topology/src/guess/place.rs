@@ -34,6 +34,12 @@ impl Place {
         joined(self.path.strip_prefix(table).unwrap_or(&self.path))
     }
 
+    /// Whether it takes a table with exactly one key, such as `{ json = "/id" }`.
+    pub(super) fn is_choice(&self) -> bool {
+        let mut shapes = alternatives(self.entry.shape()).into_iter();
+        shapes.any(|shape| matches!(shape, Shape::Choice(_)))
+    }
+
     /// Whether the table `field` could stand here as it is.
     pub(super) fn takes_keys_of(&self, field: &Field<'_>) -> bool {
         alternatives(self.entry.shape()).into_iter().any(|shape| {

@@ -33,6 +33,9 @@ const GUESSES: &[(&str, &str, &str)] = &[
     ("+bootstrap", "timeout = '5s'", r#"handler.http.timeout = "5s""#),
     ("+start", "ordering = 'strict'", r#"order = "strict""#),
     ("+start", "ordering = true", r#"order = "key""#),
+    ("+start", "ordering = false", r#"order = "none""#),
+    ("+start", "order = false", r#"order = "none""#),
+    ("+start", "ordered = 'off'", r#"order = "none""#),
     ("+start", "timeout = '5s'", r#"handler.http.timeout = "5s""#),
     ("+start", "timeoutMs = 500", r#"handler.http.timeout = "500ms""#),
     ("+start", "concurrency = 8", "handler.http.concurrency = 8"),
@@ -120,6 +123,72 @@ fn a_list_of_pipelines_gets_the_header_to_write() {
         let problem = only_problem(&BASE.replace("[pipeline.p]", guess));
         let hint = problem.hint.unwrap_or_default();
         assert!(hint.starts_with(start), "{guess}: {hint}");
+    }
+}
+
+fn hint_for(key: &str, guess: &str) -> String {
+    only_problem(&file(key, guess)).hint.unwrap_or_default()
+}
+
+#[test]
+fn a_path_as_idempotency_key_gets_the_json_form() {
+    for (value, pointer) in [
+        ("'$.id'", "/id"),
+        ("'/id'", "/id"),
+        (r#""$.items[0]['a/b']""#, "/items/0/a~1b"),
+        ("'$..id'", "/…"),
+        ("{ json = '/id' }", "/id"),
+        ("{ json = '$.id' }", "/id"),
+    ] {
+        let line = format!(r#"identity.operation-id = {{ json = "{pointer}" }}"#);
+        assert_eq!(
+            hint_for("+start", &format!("idempotency_key = {value}")),
+            format!("write `{line}` under `[pipeline.p]`")
+        );
+    }
+}
+
+#[test]
+fn a_guess_with_several_meanings_gets_each() {
+    for (guess, end) in [
+        (
+            "idempotency_key = 'id'",
+            r#"`{ json = "/id" }` or `{ avro = "id" }`)"#,
+        ),
+        (
+            "retry.timeout = '5m'",
+            r#", or write `handler.http.timeout = "5m"` under `[pipeline.p]`"#,
+        ),
+    ] {
+        let hint = hint_for("+start", guess);
+        assert!(hint.ends_with(end), "{guess}: {hint}");
+    }
+}
+
+#[test]
+fn a_switch_for_dead_letters_is_to_be_removed() {
+    for guess in [
+        "dlq = true",
+        "dlq = false",
+        "dlq = 'off'",
+        "dlq.enabled = true",
+        "enableDlq = true",
+        "dead-letter = false",
+        "dead-letter.enabled = false",
+    ] {
+        let expected = "dead letters are always on: remove the key";
+        assert_eq!(hint_for("+start", guess), expected, "{guess}");
+    }
+}
+
+#[test]
+fn a_quoted_path_is_to_lose_its_quotes() {
+    let rule = "a quoted key is one key: write `retry.tiers` without the quotes, or nest it";
+    let guess = "'retry.tiers' = ['1s']";
+    assert_eq!(hint_for("retry", guess), rule);
+    for key in ["+start", "+retry"] {
+        let expected = format!("{rule}, and merge it with the other `tiers`");
+        assert_eq!(hint_for(key, guess), expected);
     }
 }
 
