@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 
@@ -13,12 +15,14 @@ use super::responder::ScriptedResponder;
 use super::step::Step;
 use crate::driver::{CallKind, CallResult, Driver, Event, EventKind};
 use redrive_core::failure::outcome::{Outcome, Output, VerifyResult};
+use redrive_core::record::HeaderName;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::Origin;
 use redrive_core::redact::{BytesView, Redaction, Redactor};
 use redrive_core::retry::job::JobStatus;
 use redrive_core::time::Timestamp;
 use redrive_engine::Disposition;
+use redrive_handler::http::recording::percent_decoded;
 use redrive_topology::diagnostic::shortened;
 
 /// With these limits, a report fits on a few screens.
@@ -124,14 +128,23 @@ impl<'a> Narrator<'a> {
             Part::Key(key) => self.key(key.as_ref()),
             Part::Value(value) => self.value(value.as_ref()),
             Part::Header(_, None) => "none".to_owned(),
-            Part::Header(name, Some(value)) => {
-                // Some request headers have the key or an id in another notation.
-                let view = self.redactor.header(name, value);
-                let shown = BytesView::display(Some(&view));
-                self.redactor.note(&shown).into()
-            }
+            Part::Header(name, Some(value)) => self.header(name, value),
             Part::Outputs(outputs) => self.outputs(outputs),
         }
+    }
+
+    /// A request has the key in base64, and other record data percent-encoded.
+    fn header(&self, name: &HeaderName, value: &[u8]) -> String {
+        let decoded = match STANDARD.decode(value) {
+            Ok(key) if name.as_str().eq_ignore_ascii_case("redrive-key") => key,
+            Ok(_) | Err(_) => percent_decoded(value),
+        };
+        let view = if decoded == value || self.redactor.key(&decoded).is_whole() {
+            self.redactor.header(name, value)
+        } else {
+            BytesView::masked()
+        };
+        self.redactor.note(&BytesView::display(Some(&view))).into()
     }
 
     fn key(&self, key: Option<&Bytes>) -> String {

@@ -224,6 +224,11 @@ impl OutputEncoder {
         Ok(())
     }
 
+    /// Whether the record may have masked fields that its bytes do not show.
+    pub const fn has_parts_to_mask(&self) -> bool {
+        self.masked.is_some()
+    }
+
     /// The decoded value, if it may have masked fields that its bytes do not show.
     pub fn json_to_mask(&self) -> Option<Bytes> {
         let (_, documents) = self.masked.as_ref()?;

@@ -16,6 +16,7 @@ use crate::record::headers::{PREFIX, job, name};
 use crate::record::mask::{MASKED, Mask, Secrets};
 use crate::record::version::Version;
 use crate::record::{Header, HeaderName, Record, content_id, unique_id};
+use crate::retry::job::JOB_FAILED;
 use crate::text::invisible::without_bom;
 
 mod batch;
@@ -134,6 +135,14 @@ impl Redactor {
         let stored = (envelope.key.as_deref(), envelope.value.as_deref());
         let decoded = DecodedParts::default();
         Self::of_parts(stored, &envelope.foreign, decoded, mask, Redaction::Masked)
+    }
+
+    /// Like [`Self::for_envelope`], for a value that cannot be converted to JSON.
+    pub fn for_unconverted(envelope: &Envelope, mask: &Mask) -> Self {
+        Self {
+            is_blind: !mask.is_empty(),
+            ..Self::for_envelope(envelope, mask)
+        }
     }
 
     /// For data that comes without a value in which to find the masked fields: the keys of the state
@@ -259,10 +268,15 @@ impl Redactor {
         Redacted(self.credentials.scrub_cut(text))
     }
 
-    /// Removes a `Redrive-Reason` that quotes a masked field, so that the status becomes the reason.
+    /// Whether a `Redrive-Reason` quotes a masked field, or cannot be checked for one.
+    pub fn hides_reason(&self, name: &str) -> bool {
+        self.lacks_secrets() || self.secrets.are_in_slug(name)
+    }
+
+    /// Removes a `Redrive-Reason` that must be hidden, so that the status becomes the reason.
     /// Reasons are metric labels, and are shown to everyone.
     pub fn clear_reason(&self, failure: &mut Failure) {
-        clear_reason(failure, |name| self.secrets.are_in_slug(name));
+        clear_reason(failure, |name| self.hides_reason(name));
     }
 
     /// What an operator has written about the record.
@@ -389,6 +403,11 @@ impl Redactor {
         }
     }
 
+    /// Whether the record may have masked contents that are unknown.
+    const fn lacks_secrets(&self) -> bool {
+        self.is_blind || self.secrets.is_incomplete()
+    }
+
     /// A content id would confirm a guess of a masked field.
     fn is_hash_of_masked(&self, id: &[u8]) -> bool {
         !self.mask.is_empty() && content_id::is_content_id(id)
@@ -505,9 +524,10 @@ pub fn shown_version(version: Version, is_masked: bool) -> Redacted {
     }
 }
 
-fn clear_reason(failure: &mut Failure, is_quote: impl FnOnce(&str) -> bool) {
+fn clear_reason(failure: &mut Failure, is_hidden: impl FnOnce(&str) -> bool) {
     if let Cause::Status { reason, .. } = &mut failure.cause {
-        reason.take_if(|name| is_quote(name.as_str()));
+        // redrive itself gives a failed job this reason.
+        reason.take_if(|name| *name != JOB_FAILED && is_hidden(name.as_str()));
     }
 }
 

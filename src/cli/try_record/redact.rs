@@ -139,6 +139,13 @@ impl<'a> CallRedactor<'a> {
             "location" if self.has_jobs => encoded(value.as_bytes(), |location| {
                 self.record_header(job::JOB.as_str(), location)
             }),
+            "redrive-reason"
+                if self
+                    .redactor
+                    .hides_reason(&String::from_utf8_lossy(value.as_bytes())) =>
+            {
+                BytesView::masked()
+            }
             _ if RESPONSE_METADATA.contains(&name) => self.redactor.id_bytes(value.as_bytes()),
             // A handler's `redrive-*` header is no control header, and may contain anything.
             _ => encoded(value.as_bytes(), |value| {

@@ -103,3 +103,29 @@ fn masked_data_is_in_no_report() {
         }
     }
 }
+
+#[test]
+fn a_reason_that_cannot_be_checked_is_in_no_report_and_rules_still_match() {
+    let keys = "dead-letter.mask = ['card']\n\
+                failure = [{ header = { redrive-reason = 'bad-41112222' }, class = 'permanent' }]";
+    let steps = [
+        "{ handler = { status = 503, headers = { redrive-reason = 'bad-41112222' } } }",
+        r#"{ send = { key = 'a', text = '{"card":["41112222"],}' } }"#,
+        "{ expect = { dead-letters = [{ reason = 'other' }] } }",
+    ];
+    let run = scripted(keys, &steps);
+    run.assert(1, "dead letter (permanent, http-503)");
+    assert!(!run.stdout.contains("41112222"), "{}", run.stdout);
+}
+
+#[test]
+fn a_key_header_is_masked_if_it_encodes_a_masked_field() {
+    for (key, found) in [("zq", "***"), ("u-zq", "***"), ("open", "b3Blbg==")] {
+        let steps = [
+            &format!("{{ send = {{ key = '{key}', json = {{ pin = 'zq' }} }} }}"),
+            "{ expect = { calls = [{ headers = { Redrive-Key = 'x' } }] } }",
+        ];
+        let run = scripted("dead-letter.mask = ['pin']", &steps);
+        run.assert(1, &format!("expected x, found {found}\n"));
+    }
+}

@@ -54,6 +54,10 @@ pub struct Secrets {
 #[derive(Debug)]
 pub(crate) struct SecretParts(String);
 
+/// The words of the values whose masked fields cannot be located. Any of them may be secret.
+#[derive(Debug)]
+pub(crate) struct UncheckedWords(BTreeSet<String>);
+
 impl Mask {
     /// Whether a header is masked.
     pub fn hides(&self, name: &str) -> bool {
@@ -378,6 +382,21 @@ impl SecretParts {
             8
         };
         word.len() >= shortest && self.0.contains(&word.to_lowercase())
+    }
+}
+
+impl UncheckedWords {
+    pub(crate) fn of(records: &[Secrets]) -> Self {
+        let incomplete = records.iter().filter(|record| record.is_incomplete);
+        let words = incomplete
+            .filter_map(|record| record.written.as_ref())
+            .flat_map(|(value, _)| value.split(is_separator))
+            .filter(|word| word.len() > HARMLESS);
+        Self(words.map(str::to_lowercase).collect())
+    }
+
+    pub(crate) fn scrub(&self, text: &str) -> String {
+        without_words(text, |word, _| self.0.contains(&word.to_lowercase()))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Redacted, Redactor, clear_reason};
 use crate::failure::outcome::Failure;
-use crate::record::mask::{SecretParts, Secrets};
+use crate::record::mask::{SecretParts, Secrets, UncheckedWords};
 
 /// The masked contents of the records of a batch, in order.
 #[derive(Debug)]
@@ -13,17 +13,25 @@ pub struct BatchRedactor {
     parts: SecretParts,
     /// The secrets of all records.
     all: Secrets,
+    unchecked: UncheckedWords,
+    /// One of the records may have masked contents that are unknown.
+    lacks_secrets: bool,
 }
 
 impl BatchRedactor {
     pub fn new(records: impl Iterator<Item = Redactor>) -> Self {
-        let records: Vec<_> = records.map(|record| record.secrets).collect();
+        let records: Vec<_> = records.collect();
+        let lacks_secrets = records.iter().any(Redactor::lacks_secrets);
+        let records: Vec<_> = records.into_iter().map(|record| record.secrets).collect();
+        let unchecked = UncheckedWords::of(&records);
         let parts = SecretParts::of(&records);
         let all = Secrets::of_all(&records);
         Self {
             records,
             parts,
             all,
+            unchecked,
+            lacks_secrets,
         }
     }
 
@@ -35,7 +43,7 @@ impl BatchRedactor {
             clear_reason(failure, |name| {
                 *is_quote
                     .entry(name.to_owned())
-                    .or_insert_with(|| self.all.are_in_slug(name))
+                    .or_insert_with(|| self.lacks_secrets || self.all.are_in_slug(name))
             });
         }
     }
@@ -59,7 +67,7 @@ impl BatchRedactor {
                 let text = own
                     .with_quoted(&self.records, text)
                     .scrub_cut(text.to_owned());
-                Redacted(self.parts.scrub(&text))
+                Redacted(self.unchecked.scrub(&self.parts.scrub(&text)))
             })
     }
 }

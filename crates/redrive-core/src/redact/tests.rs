@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::config::tenant::TENANT_HEADER;
+use crate::record::class::ReasonName;
 
 const ADDRESS: &str = "ada@shop.example";
 
@@ -270,4 +271,51 @@ fn the_detail_of_a_result_hides_parts_of_another_record_of_the_batch() {
     let batch = BatchRedactor::new(values.into_iter().map(|value| redactor("k", Some(value))));
     let detail = batch.detail_of(0, "user ANN1984 of Warehouse exists");
     assert_eq!(detail.as_str(), "user *** of *** exists");
+}
+
+const MALFORMED: &str = r#"{"email":["ada@shop.example"],}"#;
+
+fn named(reason: ReasonName) -> Failure {
+    let cause = Cause::Status {
+        status: 409,
+        reason: Some(reason),
+        code: None,
+        headers: Vec::new(),
+    };
+    Failure::new(cause, "")
+}
+
+#[test]
+fn a_reason_that_cannot_be_checked_is_removed_unless_it_is_redrives_own() {
+    let quoting = named(ReasonName::from_static("taken-ada-shop-example"));
+    let unnamed = Failure::new(Cause::status(409), "");
+    let kinds: [fn() -> Redactor; 3] = [
+        || redactor("k", Some(MALFORMED)),
+        || Redactor::for_documents(&[MALFORMED.into()], &[], &mask()),
+        || Redactor::without_record(&mask(), Redaction::Masked),
+    ];
+    for unchecked in kinds {
+        let mut failures = [quoting.clone(), named(JOB_FAILED)];
+        let mut in_batch = failures.clone();
+        for failure in &mut failures {
+            unchecked().clear_reason(failure);
+        }
+        let records = [redactor("k", Some("{}")), unchecked()];
+        BatchRedactor::new(records.into_iter()).clear_reasons(&mut in_batch);
+        assert_eq!(failures, [unnamed.clone(), named(JOB_FAILED)]);
+        assert_eq!(in_batch, failures);
+    }
+}
+
+#[test]
+fn the_detail_of_a_result_hides_the_words_of_a_malformed_record_of_the_batch() {
+    let records = ["{}", MALFORMED].map(|value| redactor("k", Some(value)));
+    let detail = BatchRedactor::new(records.into_iter()).detail_of(0, "ada@shop.example exists");
+    assert_eq!(detail.as_str(), "***@***.*** exists");
+}
+
+#[test]
+fn a_short_field_in_base64_is_masked_in_an_error() {
+    let redactor = redactor("ab", Some(r#"{"email":"ab"}"#));
+    assert_eq!(redactor.detail("no key YWI=").as_str(), "no key ***");
 }

@@ -143,6 +143,10 @@ pub(super) fn clear_reason(
 }
 
 fn redactor(record: &Envelope, encoder: Option<&OutputEncoder>, mask: &Mask) -> Redactor {
-    let decoded = encoder.and_then(|encoder| encoder.redactor(&record.foreign));
-    decoded.unwrap_or_else(|| Redactor::for_envelope(record, mask))
+    match encoder {
+        Some(encoder) if encoder.has_parts_to_mask() => encoder
+            .redactor(&record.foreign)
+            .unwrap_or_else(|| Redactor::for_unconverted(record, mask)),
+        Some(_) | None => Redactor::for_envelope(record, mask),
+    }
 }

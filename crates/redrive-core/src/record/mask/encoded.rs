@@ -38,7 +38,13 @@ pub(super) fn quoting<'a>(
                 .filter_map(|skip| run.get(skip..))
                 .any(|rest| has_secret(&from_base64(rest)))
         });
-    hex.chain(base64).map(str::to_owned).collect()
+    // Many runs decode to a short secret by chance, so only its exact encoding counts.
+    let short = secrets
+        .clone()
+        .filter(|secret| secret.len() < SHORTEST_OVERLAP)
+        .map(|secret| STANDARD.encode(secret))
+        .filter(|encoded| text.contains(encoded.as_str()));
+    hex.chain(base64).map(str::to_owned).chain(short).collect()
 }
 
 fn from_hex(run: &str) -> Vec<u8> {
