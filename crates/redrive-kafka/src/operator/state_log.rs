@@ -103,7 +103,7 @@ impl<'a> StateLog<'a> {
             .filter_map(span)
             .collect();
         let control = (&self.scan, &CancelFlag::default());
-        read_spans(&self.consumer, self.topic, spans, control, |found| {
+        read_spans(&self.consumer, self.topic, spans, control, &mut |found| {
             each(&StateRecord {
                 partition: Partition(found.partition()),
                 offset: Offset(found.offset()),

@@ -321,7 +321,7 @@ impl RangeReader {
         let mut converter = Converter::passing();
         self.is_assigned.set(true);
         let control = (&self.scan(), &self.ending);
-        let result = read_spans(&self.consumer, topic, spans, control, |found| {
+        let result = read_spans(&self.consumer, topic, spans, control, &mut |found| {
             each(Partition(found.partition()), converter.record(found))
         });
         self.leave();
@@ -624,7 +624,7 @@ pub(crate) fn read_spans(
     topic: &TopicName,
     spans: Vec<Span>,
     (scan, ending): (&Scan, &CancelFlag),
-    mut each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<Stop>,
+    each: &mut dyn FnMut(&BorrowedMessage<'_>) -> ControlFlow<Stop>,
 ) -> Result<(), OpsError> {
     let unread = |cursor: &Cursor| -> u64 {
         cursor
