@@ -1,9 +1,9 @@
-//! The headline benchmarks: redrive beside Kafka Streams, Spring Kafka and parallel-consumer.
+//! redrive beside Kafka Streams, Spring Kafka and parallel-consumer, on jobs other than the
+//! [main one](crate::main_job).
 
 use anyhow::{Context, Result};
 
 use crate::bare::TWO;
-use crate::endpoint::Endpoint;
 use crate::load::{self, Guard};
 use crate::peer::Peer::{ParallelConsumer, Spring, Streams};
 use crate::planned::{FAST, Plan};
@@ -70,6 +70,8 @@ pub(crate) fn tenth_fails(stage: &Bench) -> Result<Table> {
 }
 
 pub(crate) fn compressed(stage: &Bench) -> Result<Table> {
+    const HEALTHY: &str = "redrive defaults, none fails";
+    const STREAMS_HEALTHY: &str = "Streams defaults, none fails";
     const FAILING: &str = "redrive defaults, 10% fail";
     const STREAMS_FAILING: &str = "Streams defaults, 10% fail";
     const GZIP: &str = "redrive gzip";
@@ -92,8 +94,8 @@ pub(crate) fn compressed(stage: &Bench) -> Result<Table> {
     let all = Work::load(stage, stage.records, Guard::Without)?;
     let third = Work::load(stage, for_gzip, Guard::Without)?;
     let rows = [
-        (&all, (DEFAULTS, Redrive, &defaults)),
-        (&all, (STREAMS, Peer(Streams), &defaults)),
+        (&all, (HEALTHY, Redrive, &defaults)),
+        (&all, (STREAMS_HEALTHY, Peer(Streams), &defaults)),
         (&all, (FAILING, Redrive, &failing)),
         (&all, (STREAMS_FAILING, Peer(Streams), &failing)),
         (&third, (GZIP, Redrive, &gzip)),
@@ -102,29 +104,9 @@ pub(crate) fn compressed(stage: &Bench) -> Result<Table> {
     work::compare(stage, &mut table, &rows)?;
     // Streams does not compress by default, and compression dominates the cost of large values.
     let goal = (stage.values != Values::LargeJson).then_some((RecordsPerSecond, AtLeast(1.0)));
-    table.ratio(DEFAULTS, STREAMS, goal.as_slice());
+    table.ratio(HEALTHY, STREAMS_HEALTHY, goal.as_slice());
     table.ratio(FAILING, STREAMS_FAILING, goal.as_slice());
     table.ratio(GZIP, STREAMS_GZIP, &[]);
-    Ok(table)
-}
-
-pub(crate) fn over_http(stage: &Bench) -> Result<Table> {
-    let records = stage.records / 20;
-    let endpoint = Endpoint::start(stage)?;
-    let mut table = Table::new(format!(
-        "Peers: HTTP echo, {}, {CONCURRENCY} at a time",
-        stage.describe(records)
-    ));
-    let shape = Shape {
-        url: Some(endpoint.url.clone()),
-        ..Shape::default()
-    };
-    let rows = [
-        (DEFAULTS, Redrive, &shape),
-        (PARALLEL, Peer(ParallelConsumer), &shape),
-    ];
-    Work::load(stage, records, Guard::Without)?.compare(&mut table, &rows)?;
-    table.ratio(DEFAULTS, PARALLEL, &HTTP_GOALS);
     Ok(table)
 }
 

@@ -12,8 +12,10 @@ mod check;
 mod console;
 mod dead_letters;
 mod distant;
+mod drain;
 mod endpoint;
 mod expedite;
+mod failing_endpoint;
 mod growth;
 mod guard_keys;
 mod headline;
@@ -24,6 +26,7 @@ mod instructions;
 mod latency;
 mod lateness;
 mod load;
+mod main_job;
 mod memory;
 mod nginx;
 mod offset_guard;
@@ -74,7 +77,7 @@ struct Options {
     /// Records of W1. Other loads are parts of it, and timed runs are shorter with fewer.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=20_000_000))]
     records: u32,
-    /// Durations and record counts of http-limit's latency, instructions, tail, peers-tail, hot-key, zipf, idle, sources and memory, in percent. The targets assume 100.
+    /// Durations and record counts of http-limit's latency, instructions, tail, peers-tail, hot-key, drain, zipf, idle, sources and memory, in percent. The targets assume 100.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100))]
     size: u32,
     /// Runs each benchmark with these kinds of value. The default is json, and all for peers-defaults.
@@ -114,8 +117,10 @@ struct Options {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// `http-limit` and all five `peers-` benchmarks.
+    /// `main-job`, `http-limit` and all four `peers-` benchmarks.
     Headline,
+    /// HTTP calls with key order and an output, without and with 10% failures, beside Spring Kafka and parallel-consumer.
+    MainJob,
     /// A backlog to nginx, beside wrk and with tenants, the offset guard or batches. Also latency at 100 records per second.
     HttpLimit,
     /// W1 uncompressed, beside Kafka Streams, Spring Kafka and a bare loop.
@@ -124,9 +129,7 @@ enum Part {
     PeersW2,
     /// Beside Kafka Streams: W1 and W2 with the defaults of both, and W1 with gzip.
     PeersDefaults,
-    /// An HTTP echo handler, beside parallel-consumer.
-    PeersHttp,
-    /// The same with calls of 10 ms and a slow tail.
+    /// HTTP calls of 10 ms with a slow tail, beside parallel-consumer.
     PeersTail,
     /// Instructions and allocations per record, counted by callgrind: the engine alone, passthrough and HTTP.
     Instructions,
@@ -158,6 +161,8 @@ enum Part {
     Tail,
     /// How long 10,000 queued records of one key delay other keys.
     HotKey,
+    /// The CPU time for 100,000 records that arrive during an outage, with repeated and with distinct keys.
+    Drain,
     /// Throughput with Zipf-distributed keys.
     Zipf,
     /// Peak RSS with a memory budget and a backlog of large records.
@@ -220,11 +225,11 @@ enum Part {
 
 impl Part {
     const HEADLINE: [Self; 6] = [
+        Self::MainJob,
         Self::HttpLimit,
         Self::PeersW1,
         Self::PeersW2,
         Self::PeersDefaults,
-        Self::PeersHttp,
         Self::PeersTail,
     ];
 
@@ -364,6 +369,7 @@ fn measure(
     match part {
         // Its members are in the list.
         Part::Headline => {}
+        Part::MainJob => tell(main_job::beside_peers(stage)?),
         Part::HttpLimit => {
             tell(http_limit::throughput(stage)?);
             tell(http_limit::latency(stage)?);
@@ -376,7 +382,6 @@ fn measure(
         Part::PeersW1 => tell(headline::none_fails(stage)?),
         Part::PeersW2 => tell(headline::tenth_fails(stage)?),
         Part::PeersDefaults => tell(headline::compressed(stage)?),
-        Part::PeersHttp => tell(headline::over_http(stage)?),
         Part::PeersTail => tell(headline::with_tail(stage)?),
         Part::W1 => tell(throughput::none_fails(stage)?),
         Part::W2 => tell(throughput::retried(
@@ -398,6 +403,7 @@ fn measure(
             tell(tail::latency(stage)?);
         }
         Part::HotKey => tell(hot_key::delay(stage)?),
+        Part::Drain => tell(drain::after_outage(stage)?),
         Part::Zipf => tell(zipf::throughput(stage)?),
         Part::Memory => tell(memory::peak_rss(stage)?),
         Part::Distant => {

@@ -2,18 +2,15 @@
 //! of commands on overtaken cases.
 
 use anyhow::{Context, Result, ensure};
-use axum::Router;
-use axum::body::Bytes;
-use axum::http::{HeaderMap, StatusCode};
-use axum::routing::post;
+use axum::http::StatusCode;
 use redrive_testkit::random::mix;
 use serde_json::Value;
-use tokio::net::TcpListener;
 
 use crate::dead_letters::{timed, timed_until_exit};
+use crate::failing_endpoint;
 use crate::found::{self, Isolation};
 use crate::load::{self, Guard};
-use crate::planned::{self, Plan, Planned};
+use crate::planned::Plan;
 use crate::process::{DEAD, EMITTED, RETRIED};
 use crate::report::Figure::{KeyStateRecords, RecordsPerSecond, Seconds};
 use crate::report::Table;
@@ -66,9 +63,9 @@ fn overtaken_cases(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!(
         "Order: commands on {cases} cases, of which {overtaken} are overtaken"
     ));
-    let plan = plan(cases + overtaken, cases);
+    let plan = Plan::cycling(cases + overtaken, cases);
     let source = plan.source(stage, PARTITIONS, "none")?;
-    let url = start_handler(stage, move |number, _| {
+    let url = failing_endpoint::start(stage, move |number, _| {
         (number < cases).then_some(StatusCode::UNPROCESSABLE_ENTITY)
     })?;
     for (order, guard) in stage.turns(ORDERS) {
@@ -111,10 +108,10 @@ fn compare(
     (records, keys): (u32, u32),
     fails_once: fn(u32) -> bool,
 ) -> Result<()> {
-    let plan = plan(records, keys);
+    let plan = Plan::cycling(records, keys);
     let source = plan.source(stage, PARTITIONS, "none")?;
     let failures = u32::try_from((0..records).filter(|number| fails_once(*number)).count())?;
-    let url = start_handler(stage, move |number, headers| {
+    let url = failing_endpoint::start(stage, move |number, headers| {
         let is_first = || {
             headers
                 .get("redrive-attempt")
@@ -150,12 +147,6 @@ fn is_ordered(stage: &Bench, guard: Guard) -> bool {
     guard != Guard::Unordered && stage.build() == Build::Own
 }
 
-fn plan(records: u32, keys: u32) -> Plan {
-    (0..records)
-        .map(|number| Planned::fast(number % keys))
-        .collect()
-}
-
 /// Returns the output topic.
 fn declare<'a>(stage: &'a Bench, source: &Topic<'_>, url: &str, guard: Guard) -> Result<Topic<'a>> {
     let output = stage.topic(PARTITIONS)?;
@@ -176,29 +167,4 @@ fn key_state_records(stage: &Bench, output: &Topic<'_>) -> Result<f64> {
     let keys = entries.iter().filter_map(|entry| entry.key.as_deref());
     let of_keys = keys.filter(|key| key.windows(length).any(is_record_key));
     Ok(u32::try_from(of_keys.count())?.into())
-}
-
-/// Starts a handler that echoes at once, unless `failure` returns a status for the record's number.
-/// Returns its URL.
-fn start_handler(
-    stage: &Bench,
-    failure: impl Fn(u32, &HeaderMap) -> Option<StatusCode> + Copy + Send + Sync + 'static,
-) -> Result<String> {
-    let listener = stage
-        .runtime
-        .block_on(TcpListener::bind("127.0.0.1:0"))
-        .context("listening")?;
-    let url = format!("http://{}/", listener.local_addr()?);
-    let handle = post(move |headers: HeaderMap, value: Bytes| {
-        let status = match planned::parse(&value) {
-            Ok((number, _)) => failure(number, &headers).unwrap_or(StatusCode::OK),
-            Err(_) => StatusCode::BAD_REQUEST,
-        };
-        std::future::ready((status, value))
-    });
-    let router = Router::new().route("/", handle);
-    stage
-        .runtime
-        .spawn(axum::serve(listener, router).into_future());
-    Ok(url)
 }

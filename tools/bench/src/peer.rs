@@ -43,6 +43,7 @@ pub(crate) struct Jvms {
 #[derive(PartialEq, Eq, Hash)]
 struct CodePath {
     peer: Peer,
+    calls: bool,
     retries: bool,
     codec: &'static str,
 }
@@ -65,8 +66,20 @@ impl Peer {
         shape: &Shape,
         run: impl Fn() -> Result<Run>,
     ) -> Result<Run> {
+        self.warm_up(stage, shape, &run)?;
+        run()
+    }
+
+    /// Makes only the discarded calls of [`Self::warmed`].
+    pub(crate) fn warm_up(
+        self,
+        stage: &Bench,
+        shape: &Shape,
+        run: impl Fn() -> Result<Run>,
+    ) -> Result<()> {
         let path = CodePath {
             peer: self,
+            calls: shape.url.is_some(),
             retries: shape.failing.is_some(),
             codec: shape.compression.unwrap_or("none"),
         };
@@ -75,7 +88,7 @@ impl Peer {
             let runs = if is_new { NEW_JVM_WARM_UPS } else { 1 };
             (0..runs).try_for_each(|_| run().map(drop))?;
         }
-        run()
+        Ok(())
     }
 
     /// Starts a job, lets `measure` watch it, and stops it.

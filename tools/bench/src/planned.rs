@@ -1,7 +1,7 @@
 //! Source records whose keys may repeat, and whose values hold their number and the latency of
 //! their handler call.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -14,6 +14,7 @@ use redrive_testkit::load::Sender;
 use crate::found::{self, Isolation};
 use crate::load::{self, VERSION};
 use crate::process::now;
+use crate::report::{Figure, Run};
 use crate::stage::{Bench, TIMEOUT, Topic};
 use crate::value::Values;
 
@@ -37,7 +38,7 @@ impl Planned {
 pub(crate) struct Plan {
     pub(crate) records: Vec<Planned>,
     /// Pads values to this size with one repeated byte, the worst case for memory after
-    /// decompression. Without padding, a value ends with an order in JSON.
+    /// decompression. Without padding, a value is a JSON array that ends with an order.
     pub(crate) value_bytes: usize,
     /// The partition of all records. `None` partitions by key.
     pub(crate) partition: Option<i32>,
@@ -57,6 +58,13 @@ impl FromIterator<Planned> for Plan {
 }
 
 impl Plan {
+    /// Ordinary records that take turns among `keys` keys.
+    pub(crate) fn cycling(records: u32, keys: u32) -> Self {
+        (0..records)
+            .map(|number| Planned::fast(number % keys))
+            .collect()
+    }
+
     pub(crate) fn count(&self) -> u32 {
         u32::try_from(self.records.len()).unwrap_or(u32::MAX)
     }
@@ -93,6 +101,16 @@ impl Plan {
         compression: &str,
     ) -> Result<Topic<'a>> {
         let source = stage.topic(partitions)?;
+        self.produce(stage, &source, compression)?;
+        Ok(source)
+    }
+
+    pub(crate) fn produce(
+        &self,
+        stage: &Bench,
+        source: &Topic<'_>,
+        compression: &str,
+    ) -> Result<()> {
         let sender = Sender::new(
             found::client(&stage.bootstrap)
                 .set("linger.ms", "100")
@@ -101,11 +119,16 @@ impl Plan {
         sender.find(&source.name)?;
         (0..self.count()).try_for_each(|number| self.send(&sender, &source.name, number))?;
         sender.flush(TIMEOUT)?;
-        Ok(source)
+        Ok(())
     }
 
     /// Checks that the output has each record once, unchanged and in its key's order.
     pub(crate) fn check(&self, stage: &Bench, output: &Topic<'_>) -> Result<()> {
+        self.flaws(stage, output)?.ensure_none()
+    }
+
+    /// Reads the output. Fails if a record is missing or changed.
+    pub(crate) fn flaws(&self, stage: &Bench, output: &Topic<'_>) -> Result<Flaws> {
         let mut config = found::reader_config(&stage.bootstrap, Isolation::Committed);
         // The client decompresses a whole fetch at once, and padded values compress very well.
         config.set(
@@ -119,13 +142,14 @@ impl Plan {
         let reader = found::reader_with(&config, &[&output.name])?;
         let mut open = found::partitions(&reader, &output.name)?;
         let mut latest = HashMap::new();
-        let mut count = 0;
-        let wanted = self.count();
+        let mut seen = HashSet::new();
+        let mut flaws = Flaws::default();
+        let wanted = self.records.len();
         // The last commit marker may still be in flight at the first EOF.
-        while !open.is_empty() || count < wanted {
+        while !open.is_empty() || seen.len() < wanted {
             let polled = reader.poll(TIMEOUT / 4);
             let record = match polled
-                .with_context(|| format!("the output has {count} of {wanted} records"))?
+                .with_context(|| format!("the output has {} of {wanted} records", seen.len()))?
             {
                 Err(KafkaError::PartitionEOF(ended)) => {
                     open.retain(|partition| *partition != ended);
@@ -139,29 +163,61 @@ impl Plan {
                 record.key() == Some(&key) && record.payload() == Some(&value),
                 "record {number} has a changed key or value"
             );
-            ensure!(
-                latest.insert(key, number) < Some(number),
-                "record {number} is a duplicate or out of order"
-            );
-            count += 1;
+            let latest = latest.entry(key).or_insert(number);
+            if !seen.insert(number) {
+                flaws.repeated += 1;
+            } else if number < *latest {
+                flaws.out_of_order += 1;
+            } else {
+                *latest = number;
+            }
         }
-        Ok(())
+        Ok(flaws)
     }
 
     fn key_and_value(&self, number: u32) -> Result<(Vec<u8>, Vec<u8>)> {
         let Planned { key, latency } = self.record(number)?;
-        let head = format!("{number} {} ", latency.as_millis());
+        let head = format!("[{number},{},", latency.as_millis());
         let rest = match self.value_bytes.checked_sub(head.len()) {
             Some(padding) => vec![b'v'; padding],
-            None => Values::Json.of(number),
+            None => [Values::Json.of(number).as_slice(), b"]"].concat(),
         };
         Ok((load::key(key), [head.as_bytes(), &rest].concat()))
     }
 }
 
+/// Counts of the wrong records in a complete output.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Flaws {
+    repeated: u32,
+    /// Records that follow a later record of their key.
+    out_of_order: u32,
+}
+
+impl Flaws {
+    pub(crate) fn ensure_none(self) -> Result<()> {
+        let Self {
+            repeated,
+            out_of_order,
+        } = self;
+        ensure!(
+            repeated == 0 && out_of_order == 0,
+            "{repeated} outputs are repeated, and {out_of_order} are out of order"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn figures(self) -> Run {
+        Run::from([
+            (Figure::RepeatedOutputs, self.repeated.into()),
+            (Figure::OutputsOutOfOrder, self.out_of_order.into()),
+        ])
+    }
+}
+
 /// The record number and the latency in a value.
 pub(crate) fn parse(value: &[u8]) -> Result<(u32, Duration)> {
-    let mut words = value.split(|byte| *byte == b' ');
+    let mut words = value.split(|byte| matches!(byte, b'[' | b',')).skip(1);
     let mut next = || str::from_utf8(words.next()?).ok()?.parse::<u32>().ok();
     let (number, millis) = next()
         .zip(next())

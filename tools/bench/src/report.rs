@@ -38,6 +38,9 @@ pub(crate) enum Figure {
     Sockets,
     Topics,
     LateTimeouts,
+    RepeatedCalls,
+    RepeatedOutputs,
+    OutputsOutOfOrder,
 }
 
 impl Figure {
@@ -70,6 +73,9 @@ impl Figure {
             Self::Sockets => ("sockets", 0),
             Self::Topics => ("own topics", 0),
             Self::LateTimeouts => ("timeouts after 10 s", 0),
+            Self::RepeatedCalls => ("repeated calls", 0),
+            Self::RepeatedOutputs => ("repeated outputs", 0),
+            Self::OutputsOutOfOrder => ("out of order", 0),
         }
     }
 }
