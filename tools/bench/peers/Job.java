@@ -11,7 +11,8 @@ import java.util.Properties;
  * @param compression the producer's codec; null for the default
  * @param url the HTTP handler; null if the result is the record itself
  */
-public record Job(String bootstrap, String source, String output, String retry, String failing, String compression, String url) {
+public record Job(
+        String bootstrap, String source, int partitions, String output, String retry, String failing, String compression, String url) {
     static final long RETRY_DELAY_MS = 1_000;
 
     static Job read(InputStream in) throws IOException {
@@ -20,6 +21,7 @@ public record Job(String bootstrap, String source, String output, String retry, 
         return new Job(
                 given.getProperty("bootstrap"),
                 given.getProperty("source"),
+                Integer.parseInt(given.getProperty("partitions")),
                 given.getProperty("output"),
                 given.getProperty("retry"),
                 given.getProperty("failing"),

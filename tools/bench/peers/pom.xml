@@ -17,6 +17,11 @@
       <artifactId>slf4j-simple</artifactId>
       <version>2.0.20</version>
     </dependency>
+    <dependency>
+      <groupId>org.apache.httpcomponents.client5</groupId>
+      <artifactId>httpclient5</artifactId>
+      <version>5.6.5</version>
+    </dependency>
   </dependencies>
 
   <profiles>
@@ -47,11 +52,6 @@
           <groupId>io.confluent.parallelconsumer</groupId>
           <artifactId>parallel-consumer-core</artifactId>
           <version>0.5.3.3</version>
-        </dependency>
-        <dependency>
-          <groupId>org.apache.httpcomponents.client5</groupId>
-          <artifactId>httpclient5</artifactId>
-          <version>5.6.5</version>
         </dependency>
       </dependencies>
     </profile>

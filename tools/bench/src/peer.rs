@@ -100,9 +100,11 @@ impl Peer {
         measure: impl FnOnce(&mut Measured) -> Result<Run>,
     ) -> Result<Run> {
         let retry = retry_topic(source, output);
+        let partitions = source.partitions.to_string();
         let job: String = [
             ("bootstrap", Some(stage.bootstrap.as_str())),
             ("source", Some(source.name.as_str())),
+            ("partitions", Some(partitions.as_str())),
             ("output", Some(output.name.as_str())),
             ("retry", Some(retry.as_str())),
             ("failing", shape.failing),
