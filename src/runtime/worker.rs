@@ -255,6 +255,7 @@ impl WorkerLoop {
         self.heartbeat_publisher
             .publish(stats, &self.reporter, hung, now);
         self.reporter.advance(now.mono);
+        self.calls.rest_if_idle();
     }
 
     fn has_work(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The transactor: a thread that executes one worker's transactions in sequence.
+//! The transactor: a background loop that executes one worker's transactions in sequence.
 //!
 //! Under load it alternates between two transactional producers, which hides the wait for the
 //! previous transaction's markers. The engine decides what a transaction contains and how to react
@@ -29,6 +29,9 @@ use redrive_topology::model::{Kafka, Pipeline};
 
 /// Backoff between attempts to resolve an unknown outcome.
 const PAUSE: Duration = Duration::from_secs(1);
+/// After this long without a job, the transactor gives up its threads. It then serves the producers'
+/// logs, errors and statistics at this interval.
+const IDLE: Duration = Duration::from_secs(2);
 
 mod compression;
 mod coordinator;
@@ -169,22 +172,22 @@ impl Transactor {
         let settings = Arc::new(settings);
         let slots = ProducerPair::start(Arc::clone(&settings), Arc::clone(&telemetry), waits)?;
         let group = LatestMetadata::default();
-        let shared = group.clone();
         let coordinator = slots.coordinator().clone();
-        BackgroundThread::start("transactor".to_owned(), move |jobs, ending| {
-            TransactorLoop {
-                settings,
-                slots,
-                epochs,
-                overlap: Overlap::default(),
-                histories: Histories::default(),
-                omits_histories: Cell::new(false),
-                in_doubt: None,
-                group: shared,
-                telemetry,
-                ending,
-            }
-            .run(&jobs, &answer)
+        let ending = CancelFlag::default();
+        let mut work = TransactorLoop {
+            settings,
+            slots,
+            epochs,
+            overlap: Overlap::default(),
+            histories: Histories::default(),
+            omits_histories: Cell::new(false),
+            in_doubt: None,
+            group: group.clone(),
+            telemetry,
+            ending: ending.clone(),
+        };
+        BackgroundThread::pooled("transactor".to_owned(), ending, move |jobs| {
+            work.run(jobs, &answer)
         })
         .map(|thread| Self {
             thread,
@@ -252,16 +255,31 @@ struct TransactorLoop {
 }
 
 impl TransactorLoop {
-    fn run(mut self, inbox: &Receiver<TransactorJob>, answer: &dyn Fn(TransactorEvent)) {
+    /// Runs until it is idle. Returns the time until its next turn, or `None` once it has ended.
+    fn run(
+        &mut self,
+        inbox: &Receiver<TransactorJob>,
+        answer: &dyn Fn(TransactorEvent),
+    ) -> Option<Duration> {
+        let mut wait = Duration::ZERO;
         loop {
-            let mut job = match inbox.recv_timeout(load::QUIET) {
+            let mut job = match inbox.recv_timeout(wait) {
                 Ok(job) => job,
                 Err(RecvTimeoutError::Timeout) => {
                     self.slots.poll();
-                    continue;
+                    self.slots.rest();
+                    return Some(IDLE);
                 }
-                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Disconnected) => return None,
             };
+            wait = IDLE;
+            while let Err(error) = self.slots.resume() {
+                tracing::warn!(%error, "cannot start the thread of a producer: its transaction waits");
+                if self.ending.is_cancelled() {
+                    return None;
+                }
+                thread::sleep(PAUSE);
+            }
             // Borrowed, so that the records are freed after the result is sent, while the worker
             // builds the next transaction.
             let answered = match job {
@@ -283,7 +301,7 @@ impl TransactorLoop {
                         Ok(Some(marks)) => {
                             Ok(Some(TransactorEvent::ReadBack { transaction, marks }))
                         }
-                        Ok(None) => return,
+                        Ok(None) => return None,
                         Err(fatal) => Err(fatal),
                     }
                 }
@@ -293,7 +311,7 @@ impl TransactorLoop {
                 .and_then(|()| self.await_coordinator(inbox))
             {
                 answer(TransactorEvent::Fatal { detail });
-                return;
+                return None;
             }
         }
     }

@@ -105,7 +105,7 @@ impl HandlerCalls {
             RunsOn::HttpThread { timeout } => {
                 let handler = handler.clone();
                 let messages = messages.clone();
-                let thread = HttpThread::start(handler, timeout, recorder.clone(), messages)?;
+                let thread = HttpThread::new(handler, timeout, recorder.clone(), messages)?;
                 (thread.runtime().clone(), Executor::Http(thread))
             }
         };
@@ -161,6 +161,13 @@ impl HandlerCalls {
     pub(crate) fn flush(&mut self) {
         if let Executor::Http(thread) = &mut self.executor {
             thread.flush();
+        }
+    }
+
+    /// Gives up the thread of HTTP calls while there are none. Must be called periodically.
+    pub(crate) fn rest_if_idle(&mut self) {
+        if let Executor::Http(thread) = &mut self.executor {
+            thread.rest_if_idle();
         }
     }
 

@@ -24,7 +24,7 @@ use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::dead_letters::DeadLetterHistory;
 use redrive_ops::lag::heartbeat::{Heartbeat, LetterRetention};
 use redrive_ops::lag::parties::history::PartyHistory;
-use redrive_ops::lag::{heartbeat, stale};
+use redrive_ops::lag::stale;
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
 use redrive_telemetry::event;
@@ -36,14 +36,13 @@ use redrive_topology::model::Pipeline;
 
 mod blocked;
 mod client_errors;
+mod sampling;
 mod unsettled;
 
 use blocked::{BlockedScope, BlockedTasks};
 use client_errors::LoggedErrors;
+use sampling::SAMPLE_INTERVAL;
 use unsettled::UnsettledTasks;
-
-/// How often blocked time is counted and the worker's status is sampled.
-const SAMPLE_INTERVAL: Duration = heartbeat::EVERY;
 
 /// A heartbeat has the messages of each task. The log names the other topics.
 const MAX_SCHEMA_ERRORS: usize = 3;
@@ -234,7 +233,7 @@ impl Reporter {
     /// Counts blocked time and logs stale records, at most once per sampling interval.
     pub(crate) fn advance(&mut self, now: Monotonic) {
         if now.since(self.sampled_at) >= SAMPLE_INTERVAL {
-            self.sampled_at = now;
+            self.sampled_at = sampling::tick_of(now);
             event::worker::time_passed(&self.telemetry, now);
             for entry in self.stale_log.poll(now) {
                 event::stale::dropped(&self.telemetry, &entry);

@@ -10,18 +10,18 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
-const PIPELINES: u32 = 4;
+const PIPELINES: u32 = 5;
 
-/// Tokio adds a thread per core.
+/// With the clients of the lag report. Tokio adds a thread per core.
 const PROCESS: Footprint = Footprint {
-    threads: 20,
+    threads: 18 + 6,
     sockets: 15,
 };
 
 /// The counts in docs/operations/platform.md, plus the client that describes the group, so that the test need
 /// not wait for it to close. One more consumer exceeds them even without that client.
 const PIPELINE: Footprint = Footprint {
-    threads: 21 + 3,
+    threads: 17 + 3,
     sockets: 8 + 1,
 };
 

@@ -1,12 +1,16 @@
 //! A background thread for blocking client calls. It receives commands and stops when its handle is
-//! dropped.
+//! dropped. Work that mostly waits shares the threads of the `pool`.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fmt, io, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+
+mod pool;
+
+use pool::{Loop, LoopId, POOL};
 
 /// How long a drop waits for the thread. Some calls never return: in librdkafka 2.16, sending
 /// offsets ignores its timeout while it looks for the group coordinator.
@@ -22,6 +26,8 @@ pub(crate) struct BackgroundThread<Order> {
     /// Carries no messages. It disconnects when the thread exits.
     ended: Receiver<()>,
     join_timeout: Duration,
+    /// Set if the work has no thread of its own.
+    pooled: Option<LoopId>,
 }
 
 /// Signals long-running work that its thread's handle was dropped.
@@ -30,7 +36,7 @@ pub(crate) struct CancelFlag(Arc<AtomicBool>);
 
 impl CancelFlag {
     pub(crate) fn is_cancelled(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.0.load(Ordering::Acquire)
     }
 }
 
@@ -54,6 +60,32 @@ impl<Order: Send + 'static> BackgroundThread<Order> {
             ending,
             ended,
             join_timeout: JOIN_TIMEOUT,
+            pooled: None,
+        })
+    }
+
+    /// Calls `turn` on a shared thread: at once, after each command, and after the time that it has
+    /// returned. `None` ends the work. Dropping the handle sets `ending`, and one last turn follows.
+    pub(crate) fn pooled(
+        name: String,
+        ending: CancelFlag,
+        mut turn: impl FnMut(&Receiver<Order>) -> Option<Duration> + Send + 'static,
+    ) -> io::Result<Self> {
+        let (orders, inbox) = crossbeam_channel::unbounded();
+        let (ends, ended) = crossbeam_channel::bounded(0);
+        let told = ending.clone();
+        let turn = Box::new(move || {
+            let is_last = told.is_cancelled();
+            let pause = turn(&inbox);
+            if is_last { None } else { pause }
+        });
+        Ok(Self {
+            name,
+            orders: Some(orders),
+            ending,
+            ended,
+            join_timeout: JOIN_TIMEOUT,
+            pooled: Some(POOL.add(Loop { turn, _ends: ends })?),
         })
     }
 
@@ -61,13 +93,24 @@ impl<Order: Send + 'static> BackgroundThread<Order> {
     /// hook, has already reported why.
     pub(crate) fn order(&self, order: Order) {
         let _ended = self.orders.as_ref().map(|orders| orders.send(order));
+        self.wake();
+    }
+}
+
+impl<Order> BackgroundThread<Order> {
+    /// Starts the next turn of pooled work without a command.
+    pub(crate) fn wake(&self) {
+        if let Some(id) = self.pooled {
+            POOL.wake(id);
+        }
     }
 }
 
 impl<Order> Drop for BackgroundThread<Order> {
     fn drop(&mut self) {
-        self.ending.0.store(true, Ordering::Relaxed);
+        self.ending.0.store(true, Ordering::Release);
         self.orders = None;
+        self.wake();
         if self.ended.recv_timeout(self.join_timeout) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!(
                 thread = self.name,
@@ -77,12 +120,10 @@ impl<Order> Drop for BackgroundThread<Order> {
     }
 }
 
-/// A [`BackgroundThread`] that exists only while it has work.
+/// A [`BackgroundThread`] that has turns only for commands.
 pub(crate) struct OnDemandThread<Order> {
     spawn: Box<dyn Fn() -> io::Result<BackgroundThread<Order>> + Send>,
     thread: Option<BackgroundThread<Order>>,
-    /// Locked while a command is sent and while the thread decides to exit, so that none is lost.
-    is_running: Arc<Mutex<bool>>,
 }
 
 impl<Order: Send + 'static> OnDemandThread<Order> {
@@ -91,40 +132,28 @@ impl<Order: Send + 'static> OnDemandThread<Order> {
         name: String,
         work: impl Fn(&Receiver<Order>, CancelFlag) + Clone + Send + 'static,
     ) -> Self {
-        let is_running = Arc::new(Mutex::new(false));
-        let shared = Arc::clone(&is_running);
         let spawn = move || {
             let work = work.clone();
-            let shared = Arc::clone(&shared);
-            BackgroundThread::start(name.clone(), move |inbox, ending| {
-                let has_work = || {
-                    let mut is_running = shared.lock().unwrap_or_else(PoisonError::into_inner);
-                    *is_running = !inbox.is_empty();
-                    *is_running
-                };
-                while has_work() {
-                    work(&inbox, ending.clone());
+            let ending = CancelFlag::default();
+            BackgroundThread::pooled(name.clone(), ending.clone(), move |inbox| {
+                while !inbox.is_empty() {
+                    work(inbox, ending.clone());
                 }
+                Some(Duration::MAX)
             })
         };
         Self {
             spawn: Box::new(spawn),
             thread: None,
-            is_running,
         }
     }
 
-    /// Sends a command, and starts the thread if it is not running.
+    /// Sends a command. Only the first one can fail.
     pub(crate) fn order(&mut self, order: Order) -> io::Result<()> {
-        let mut is_running = self
-            .is_running
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
         let thread = match &mut self.thread {
-            Some(thread) if *is_running => thread,
-            ended => ended.insert((self.spawn)()?),
+            Some(thread) => thread,
+            none => none.insert((self.spawn)()?),
         };
-        *is_running = true;
         thread.order(order);
         Ok(())
     }
@@ -141,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_on_demand_thread_exits_when_idle_and_loses_no_command() {
+    fn an_on_demand_thread_loses_no_command_and_is_gone_after_its_drop() {
         let patience = Duration::from_secs(60);
         let (done, results) = crossbeam_channel::unbounded();
         let mut thread = OnDemandThread::new("test".to_owned(), move |orders, _| {
@@ -150,12 +179,11 @@ mod tests {
         for order in 0..200 {
             thread.order(order).unwrap();
             assert_eq!(results.recv_timeout(patience), Ok(order));
-            // The other commands race with the exit.
-            if order % 10 == 0 {
-                let ended = thread.thread.as_ref().unwrap().ended.recv_timeout(patience);
-                assert_eq!(ended, Err(RecvTimeoutError::Disconnected));
-            }
         }
+        thread.order(200).unwrap();
+        drop(thread);
+        assert_eq!(results.try_recv(), Ok(200));
+        assert!(results.try_recv().unwrap_err().is_disconnected());
     }
 
     #[test]

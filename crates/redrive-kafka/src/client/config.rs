@@ -368,7 +368,11 @@ pub(crate) fn heartbeat_producer(kafka: &Kafka, app: &str) -> ClientConfig {
         .user(kafka)
         .enforce("enable.idempotence", "false")
         .enforce("acks", "1")
-        .enforce("linger.ms", "0")
+        // The workers of a process publish at the same moment, and share a request. The wait also
+        // counts as clock skew, so it is short.
+        .enforce("linger.ms", "5")
+        // Far below any broker's limit. A larger heartbeat is sent alone.
+        .enforce("batch.size", "65536")
         .enforce("message.timeout.ms", "5000")
         .enforce("message.max.bytes", "100000000")
         .done(kafka)

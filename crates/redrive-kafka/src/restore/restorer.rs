@@ -1,6 +1,6 @@
 //! Runs slow broker requests off the worker's loop, such as finding the resume offsets of a task.
 //!
-//! The module owns one thread and consumers that never join the group. Fetching stable offsets
+//! The module owns one background loop and consumers that never join the group. Fetching stable offsets
 //! waits for open transactions. Requests therefore take turns in short attempts until they complete
 //! or are cancelled.
 
@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
+use crossbeam_channel::{Receiver, TryRecvError};
 use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 
-use crate::client::background::BackgroundThread;
+use crate::client::background::{BackgroundThread, CancelFlag};
 use crate::client::config;
 use crate::client::error::ClientError;
 use crate::client::lookup::LookupConsumer;
@@ -167,18 +167,15 @@ impl Restorer {
             watched: RefCell::new(TopicWatcher::new()),
             growth: Cell::default(),
         };
-        BackgroundThread::start(
-            format!("{}-restorer", pipeline.name),
-            move |inbox, ending| {
-                asker.last_commits.borrow_mut().cancel_with(ending);
-                asker.run(&inbox, &answer)
-            },
-        )
-        .map(Self)
-        .map_err(|source| ClientError::Thread {
-            client: "lookup",
-            source,
-        })
+        let ending = CancelFlag::default();
+        asker.last_commits.borrow_mut().cancel_with(ending.clone());
+        let name = format!("{}-restorer", pipeline.name);
+        BackgroundThread::pooled(name, ending, move |inbox| asker.run(inbox, &answer))
+            .map(Self)
+            .map_err(|source| ClientError::Thread {
+                client: "lookup",
+                source,
+            })
     }
 
     /// Checks which topics the group's members consume, and restores no task before that. Must be
@@ -289,9 +286,14 @@ enum AttemptOutcome {
 }
 
 impl RestoreLoop {
-    fn run(self, inbox: &Receiver<RestorerCommand>, answer: &impl Fn(BackgroundResult)) {
+    /// Runs until no request is pending. Returns the time until the next check, or `None` on shutdown.
+    fn run(
+        &self,
+        inbox: &Receiver<RestorerCommand>,
+        answer: &impl Fn(BackgroundResult),
+    ) -> Option<Duration> {
         let mut open = Open::new();
-        'asking: loop {
+        loop {
             if !open.keys().any(|key| matches!(key, RequestKey::Task(_))) {
                 self.own_group.close();
                 self.other_group.close();
@@ -301,10 +303,12 @@ impl RestoreLoop {
             if open.is_empty() {
                 self.stable.close_if_unused(STABLE_IDLE);
                 let check = self.source_check.borrow().due_in();
-                match inbox.recv_timeout(self.watched.borrow().left().min(check)) {
+                let pause = self.watched.borrow().left().min(check);
+                match inbox.try_recv() {
                     Ok(order) => self.take(&mut open, order),
-                    Err(RecvTimeoutError::Timeout) => {}
-                    Err(RecvTimeoutError::Disconnected) => break,
+                    Err(TryRecvError::Empty) if pause.is_zero() => {}
+                    Err(TryRecvError::Empty) => return Some(pause),
+                    Err(TryRecvError::Disconnected) => return None,
                 }
             }
             self.poll_sources(answer);
@@ -328,7 +332,7 @@ impl RestoreLoop {
                     match inbox.try_recv() {
                         Ok(order) => self.take(&mut open, order),
                         Err(TryRecvError::Empty) => break,
-                        Err(TryRecvError::Disconnected) => break 'asking,
+                        Err(TryRecvError::Disconnected) => return None,
                     }
                 }
                 let Some(asked) = open.remove(&about) else {

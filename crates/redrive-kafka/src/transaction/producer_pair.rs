@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
-use std::{mem, thread};
+use std::{io, mem, thread};
 
 use crate::client::background::CancelFlag;
 use crate::client::config::{self, SettingsError};
@@ -156,6 +156,24 @@ impl ProducerPair {
         {
             self.close(Slot::Second);
         }
+    }
+
+    /// See [`Producer::rest`].
+    pub(super) fn rest(&mut self) {
+        self.active_producers().for_each(Producer::rest);
+    }
+
+    /// See [`Producer::resume`].
+    pub(super) fn resume(&mut self) -> io::Result<()> {
+        self.active_producers().try_for_each(Producer::resume)
+    }
+
+    fn active_producers(&mut self) -> impl Iterator<Item = &mut Producer> {
+        let slots = [&mut self.first, &mut self.second].into_iter();
+        slots.filter_map(|state| match state {
+            SlotState::Active(producer, _) => Some(producer),
+            SlotState::Closed | SlotState::Opening(_) | SlotState::Empty { .. } => None,
+        })
     }
 
     /// Restores the compression of a topic for all new producers. Returns whether the producer of the

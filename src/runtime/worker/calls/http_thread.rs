@@ -2,12 +2,17 @@
 //!
 //! A request, its connection and its response stay on this thread, and calls and outcomes cross in
 //! groups. On a runtime with several threads, wake-ups and cache misses cost more than the calls.
+//!
+//! The thread runs only while there are calls or connections. Its runtime lasts, and has nothing to poll
+//! in between.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::ops::ControlFlow;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::task::{Context, Poll, ready};
 use std::thread::{self, JoinHandle};
@@ -16,8 +21,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
 use super::execution::{Execution, Recorder};
@@ -34,23 +40,28 @@ const GROUP: usize = 16;
 /// Dropping it cancels everything that runs on it.
 #[derive(Debug)]
 pub(super) struct HttpThread {
-    runtime: Handle,
+    handle: Handle,
+    /// `None` only during the drop.
+    runtime: Option<Arc<Runtime>>,
     commands: UnboundedSender<Command>,
+    sent: u64,
+    /// How many commands [`Calls`] had received when it last had no call.
+    finished: Arc<AtomicU64>,
     /// The calls since the last [`Self::flush`].
     queued: Vec<Execution>,
-    thread: Option<JoinHandle<()>>,
+    /// Dropping the sender stops the thread.
+    thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
 #[derive(Debug)]
 enum Command {
     Start(Vec<Execution>),
     Cancel(Partition),
-    Stop,
 }
 
 impl HttpThread {
     /// `timeout` is that of the handler's calls.
-    pub(super) fn start(
+    pub(super) fn new(
         handler: AnyHandler,
         timeout: Duration,
         recorder: Recorder,
@@ -58,6 +69,7 @@ impl HttpThread {
     ) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (commands, received) = unbounded_channel();
+        let finished = Arc::default();
         let calls = Calls {
             handler,
             timeout,
@@ -65,28 +77,26 @@ impl HttpThread {
             messages,
             waiting: VecDeque::new(),
             running: FuturesUnordered::new(),
+            received: 0,
+            finished: Arc::clone(&finished),
         };
         // The budget would end a poll after 128 channel operations, however many calls have ended.
-        let calls = runtime.spawn(unconstrained(calls.run(received)));
-        let handle = runtime.handle().clone();
-        let thread = thread::Builder::new().name("http-calls".to_owned());
-        let thread = thread.spawn(move || {
-            // The task aborts the process if it panics, and nothing cancels it.
-            let _ = runtime.block_on(calls);
-            // A DNS lookup cannot be cancelled.
-            runtime.shutdown_background();
-        })?;
+        runtime.spawn(unconstrained(calls.run(received)));
         Ok(Self {
-            runtime: handle,
+            handle: runtime.handle().clone(),
+            runtime: Some(Arc::new(runtime)),
             commands,
+            sent: 0,
+            finished,
             queued: Vec::new(),
-            thread: Some(thread),
+            thread: None,
         })
     }
 
-    /// For the other requests of the handler, which share its connections.
+    /// For the other requests of the handler, which share its connections. They start at the latest
+    /// with the next [`Self::flush`].
     pub(super) const fn runtime(&self) -> &Handle {
-        &self.runtime
+        &self.handle
     }
 
     pub(super) fn queue(&mut self, execution: Execution) {
@@ -100,6 +110,8 @@ impl HttpThread {
             let queued = std::mem::replace(&mut self.queued, next);
             self.send(Command::Start(queued));
         }
+        // `rest_if_idle` tries again, and reports a failure.
+        let _ = self.resume_if_needed();
     }
 
     pub(super) fn cancel(&mut self, partition: Partition) {
@@ -108,18 +120,58 @@ impl HttpThread {
         self.send(Command::Cancel(partition));
     }
 
-    fn send(&self, command: Command) {
-        // The receiver lives until it gets `Stop`.
+    /// Stops the thread if it has nothing to do. Must be called periodically.
+    pub(super) fn rest_if_idle(&mut self) {
+        if self.is_idle() {
+            self.stop();
+        }
+        if let Err(error) = self.resume_if_needed() {
+            tracing::warn!(%error, "cannot start the thread for HTTP calls: the calls wait");
+        }
+    }
+
+    /// Connections, their timers and the other requests are tasks besides that of [`Calls`].
+    fn is_idle(&self) -> bool {
+        self.finished.load(Ordering::Acquire) == self.sent
+            && self.handle.metrics().num_alive_tasks() == 1
+    }
+
+    fn resume_if_needed(&mut self) -> io::Result<()> {
+        if self.thread.is_none()
+            && !self.is_idle()
+            && let Some(runtime) = self.runtime.clone()
+        {
+            let (stop, stopped) = oneshot::channel();
+            let thread = thread::Builder::new().name("http-calls".to_owned());
+            let thread = thread.spawn(move || {
+                let _ = runtime.block_on(stopped);
+            })?;
+            self.thread = Some((stop, thread));
+        }
+        Ok(())
+    }
+
+    fn stop(&mut self) {
+        if let Some((stop, thread)) = self.thread.take() {
+            drop(stop);
+            // The panic hook has already reported a panic.
+            let _ = thread.join();
+        }
+    }
+
+    fn send(&mut self, command: Command) {
+        self.sent += 1;
+        // The receiver lives as long as the runtime.
         let _ = self.commands.send(command);
     }
 }
 
 impl Drop for HttpThread {
     fn drop(&mut self) {
-        self.send(Command::Stop);
-        if let Some(thread) = self.thread.take() {
-            // The panic hook has already reported a panic.
-            let _ = thread.join();
+        self.stop();
+        if let Some(runtime) = self.runtime.take().and_then(Arc::into_inner) {
+            // A DNS lookup cannot be cancelled.
+            runtime.shutdown_background();
         }
     }
 }
@@ -149,6 +201,8 @@ struct Calls {
     messages: Sender<WorkerMessage>,
     waiting: VecDeque<Execution>,
     running: FuturesUnordered<Call>,
+    received: u64,
+    finished: Arc<AtomicU64>,
 }
 
 impl Calls {
@@ -172,8 +226,9 @@ impl Calls {
             match command {
                 Some(Command::Start(executions)) => self.waiting.extend(executions),
                 Some(Command::Cancel(partition)) => self.cancel(partition),
-                Some(Command::Stop) | None => return Poll::Ready(ControlFlow::Break(())),
+                None => return Poll::Ready(ControlFlow::Break(())),
             }
+            self.received += 1;
         }
         let mut outcomes = Vec::new();
         let now = self.recorder.clock.mono();
@@ -190,6 +245,9 @@ impl Calls {
         }
         while let Poll::Ready(Some((execution, outcome))) = self.running.poll_next_unpin(context) {
             outcomes.extend(execution.map(|execution| execution.end(outcome, &self.recorder)));
+        }
+        if self.waiting.is_empty() && self.running.is_empty() {
+            self.finished.store(self.received, Ordering::Release);
         }
         if !outcomes.is_empty() {
             // If the worker has stopped, the tasks' next owners deliver the records again.

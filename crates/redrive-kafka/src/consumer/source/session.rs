@@ -5,14 +5,14 @@
 //! It uses another client, because a JoinGroup request blocks the member's connection for a whole
 //! rebalance.
 
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crossbeam_channel::RecvTimeoutError;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::RDKafkaErrorCode;
 
-use crate::client::background::BackgroundThread;
+use crate::client::background::{BackgroundThread, CancelFlag};
 use crate::client::error::ClientError;
 use crate::client::offsets::{self, is_coordinator_moving};
 use crate::client::session::{REQUEST_TIMEOUT, SessionClient};
@@ -31,7 +31,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct SessionMonitor {
     current: Arc<Mutex<Lease>>,
-    thread: BackgroundThread<()>,
+    thread: BackgroundThread<Infallible>,
 }
 
 impl SessionMonitor {
@@ -44,22 +44,12 @@ impl SessionMonitor {
         let shared = Arc::clone(&current);
         let topic = pipeline.source.clone();
         let name = format!("{}-{CLIENT}", pipeline.name);
-        let thread = BackgroundThread::start(name, move |wakes, _| {
-            while wakes.recv_timeout(interval) != Err(RecvTimeoutError::Disconnected) {
-                client.serve();
-                let has_ended = lock(&shared).remaining().is_err();
-                if has_ended && !any_broker_responds(&client, &topic) {
-                    continue;
-                }
-                // A response may wait in the socket during a pause, so the request's time counts.
-                let sent = MonotonicTimer::start();
-                if coordinator_responds(&client, &topic) {
-                    let mut lease = lock(&shared);
-                    if lease.renew(sent).is_err() {
-                        *lease = Lease::new(duration, sent);
-                    }
-                }
+        let ending = CancelFlag::default();
+        let thread = BackgroundThread::pooled(name, ending.clone(), move |_| {
+            if !ending.is_cancelled() {
+                renew(&shared, duration, &client, &topic);
             }
+            Some(interval)
         });
         let thread = thread.map_err(|source| ClientError::Thread {
             client: CLIENT,
@@ -75,7 +65,24 @@ impl SessionMonitor {
 
     /// Sends the next request without waiting for the interval.
     pub(super) fn wake(&self) {
-        self.thread.order(());
+        self.thread.wake();
+    }
+}
+
+/// Renews the lease if the coordinator responds, or replaces it if it has ended.
+fn renew(current: &Mutex<Lease>, duration: Duration, client: &SessionClient, topic: &TopicName) {
+    client.serve();
+    let has_ended = lock(current).remaining().is_err();
+    if has_ended && !any_broker_responds(client, topic) {
+        return;
+    }
+    // A response may wait in the socket during a pause, so the request's time counts.
+    let sent = MonotonicTimer::start();
+    if coordinator_responds(client, topic) {
+        let mut lease = lock(current);
+        if lease.renew(sent).is_err() {
+            *lease = Lease::new(duration, sent);
+        }
     }
 }
 

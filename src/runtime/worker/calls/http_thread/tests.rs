@@ -45,7 +45,7 @@ impl Fixture {
         let permits = Arc::new(Semaphore::new(0));
         let handler = AnyHandler::new(Waits(starts, Arc::clone(&permits)));
         Self {
-            thread: HttpThread::start(handler, timeout, recorder, sender).unwrap(),
+            thread: HttpThread::new(handler, timeout, recorder, sender).unwrap(),
             started,
             permits,
             messages,
@@ -124,6 +124,36 @@ fn losing_a_partition_cancels_its_running_and_queued_calls_but_no_later_one() {
         ended.extend(fixture.next_group());
     }
     assert_eq!(ended, [1, 2, 0]);
+}
+
+#[test]
+fn the_thread_stops_only_without_calls_and_returns_for_the_next() {
+    let mut fixture = Fixture::new(TIMEOUT);
+    for partition in 0..3 {
+        fixture.start(&[partition]);
+        fixture.thread.rest_if_idle();
+        assert!(fixture.thread.thread.is_some());
+
+        fixture.permits.add_permits(1);
+        assert_eq!(fixture.next_group(), [partition]);
+        fixture.thread.rest_if_idle();
+        assert!(fixture.thread.thread.is_none());
+        fixture.permits.forget_permits(1);
+    }
+}
+
+#[test]
+fn another_request_starts_the_thread_and_keeps_it() {
+    let mut fixture = Fixture::new(TIMEOUT);
+    let (starts, started) = channel();
+    fixture.thread.runtime().spawn(async move {
+        starts.send(()).unwrap();
+        std::future::pending::<()>().await;
+    });
+    fixture.thread.flush();
+    assert_eq!(started.recv_timeout(TIMEOUT), Ok(()));
+    fixture.thread.rest_if_idle();
+    assert!(fixture.thread.thread.is_some());
 }
 
 #[test]
