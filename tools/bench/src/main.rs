@@ -35,6 +35,7 @@ mod peer;
 mod planned;
 mod process;
 mod report;
+mod request_counter;
 mod restore;
 mod scale;
 mod scenarios;
@@ -101,7 +102,7 @@ struct Options {
     /// Another redrive than the one that was built with this program.
     #[arg(long)]
     redrive: Option<PathBuf>,
-    /// A second redrive, such as an earlier release. Where rows take turns, it runs every round too.
+    /// A second redrive, such as an earlier release. In `idle`, and where rows take turns, it runs every round too.
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// Starts a new JVM for each run of a peer, so that its figures include JIT compilation.
@@ -169,7 +170,7 @@ enum Part {
     Memory,
     /// Three brokers with three replicas and TLS, at a round trip of 20 ms. Always starts its own cluster.
     Distant,
-    /// The CPU use, memory, threads and sockets of 50 idle pipelines.
+    /// The CPU use, memory, threads, sockets and Kafka requests of 50 idle pipelines, and of each further one.
     Idle,
     /// What `sources` costs: throughput, latency, and the footprint of 100 and 1,000 topics.
     Sources,

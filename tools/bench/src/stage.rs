@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -125,6 +126,8 @@ pub(crate) struct Shape {
     pub(crate) has_sources: bool,
     /// Without an output, the output topic only gives the app its name.
     pub(crate) has_output: bool,
+    /// Replaces the bootstrap servers.
+    pub(crate) proxy: Option<SocketAddr>,
     /// Further keys of the pipeline, as TOML.
     pub(crate) keys: String,
 }
@@ -146,6 +149,7 @@ impl Default for Shape {
             memory_budget_mib: None,
             has_sources: false,
             has_output: true,
+            proxy: None,
             keys: String::new(),
         }
     }
@@ -272,6 +276,21 @@ impl Bench {
             self.build.set(build.unwrap_or(Build::Own));
             item
         })
+    }
+
+    /// Runs `start` once with each build.
+    pub(crate) fn with_each_build<T>(
+        &self,
+        start: impl Fn() -> Result<T>,
+    ) -> Result<BTreeMap<Build, T>> {
+        let builds = BTreeSet::from_iter(self.builds());
+        let started = builds.into_iter().map(|build| {
+            self.build.set(build);
+            Ok((build, start()?))
+        });
+        let started = started.collect();
+        self.build.set(Build::Own);
+        started
     }
 
     /// Whether `--only` excludes a row.
@@ -409,6 +428,7 @@ impl Bench {
             .map(|(name, value)| format!("kafka.properties.{name:?} = {value:?}"))
             .collect();
         let properties = properties.join("\n");
+        let bootstrap = shape.proxy.map_or(bootstrap, |proxy| proxy.to_string());
         let bootstrap: Vec<_> = bootstrap.split(',').collect();
         format!(
             r#"edition = 2
