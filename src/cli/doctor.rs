@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use futures_util::future::join_all;
+
 use crate::cli::check::OutputFormat;
 use crate::runtime::clock::Clock;
 use redrive_ops::doctor::check_cluster;
@@ -38,9 +40,8 @@ pub(crate) fn run(
         .enable_all()
         .build()?;
     report.add(runtime.block_on(services::registry(topology)))?;
-    for pipeline in &topology.pipelines {
-        report.add(runtime.block_on(services::handler(pipeline)))?;
-    }
+    let handlers = join_all(topology.pipelines.iter().map(services::handler));
+    report.add(runtime.block_on(handlers).concat())?;
     if let Some(oidc) = &topology.http.oidc {
         report.add([runtime.block_on(services::issuer(oidc))])?;
     }

@@ -61,6 +61,7 @@ mod live_changes;
 mod local_kafka;
 mod long_jobs;
 mod lost_records;
+mod many_pipelines;
 mod masks;
 mod memory;
 mod missing_acls;

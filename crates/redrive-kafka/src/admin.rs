@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::client::error::AdminError;
 use crate::client::stopwatch::MonotonicTimer;
+use crate::concurrent;
 use crate::drained::Drained;
 use redrive_core::record::position::TopicName;
 use redrive_core::time::format_duration;
@@ -102,28 +103,30 @@ pub fn plan(topology: &Topology) -> Result<TopicPlan, AdminError> {
     let brokers = Brokers::connect(topology)?;
     brokers.wait_until_reachable(any_source(topology))?;
     let ClusterInspection { mut plan, .. } = look(&brokers, topology)?;
+    let mut drained = Vec::new();
+    let mut counts = Vec::new();
     for step in plan.steps_mut() {
-        let TopicAction::Drain {
+        let mut pipelines = topology.pipelines.iter();
+        if let TopicAction::Drain {
             partitions,
             waiting,
         } = &mut step.change
-        else {
-            continue;
-        };
-        let pipeline = topology
-            .pipelines
-            .iter()
-            .find(|pipeline| pipeline.name == step.pipeline);
-        if let Some(pipeline) = pipeline {
-            *waiting =
-                Some(brokers.waiting(&topology.kafka, pipeline, &step.topic, *partitions)?);
+            && let Some(pipeline) = pipelines.find(|pipeline| pipeline.name == step.pipeline)
+        {
+            drained.push((pipeline, step.topic.as_str(), *partitions));
+            counts.push(waiting);
         }
     }
+    let found = concurrent::try_map(&drained, |&(pipeline, topic, partitions)| {
+        brokers.waiting(&topology.kafka, pipeline, topic, partitions)
+    })?;
+    for (waiting, count) in counts.into_iter().zip(found) {
+        *waiting = Some(count);
+    }
+    let sessions = sessions(&brokers, topology)?;
     for pipeline in &topology.pipelines {
-        match session(&brokers, topology, pipeline) {
-            Ok(_) => {}
-            Err(VerifyError::Admin(error)) => return Err(error),
-            Err(refused) => plan.add_warning(&pipeline.group, refused.to_string()),
+        if let Err(refused) = session(&sessions, pipeline) {
+            plan.add_warning(&pipeline.group, refused.to_string());
         }
     }
     Ok(plan)
@@ -135,19 +138,15 @@ pub fn apply(topology: &Topology, plan: &TopicPlan) -> Result<(), AdminError> {
         return Ok(());
     }
     let brokers = Brokers::connect(topology)?;
-    for PlannedChange { topic, change, .. } in plan.steps() {
-        let response = match change {
-            TopicAction::Keep { .. }
-            | TopicAction::Drain { .. }
-            | TopicAction::Hold { .. }
-            | TopicAction::Refuse(_) => continue,
-            TopicAction::Create(new) => brokers.create(topic, new, brokers::ValidateOnly::No)?,
-            TopicAction::Grow { to, .. } => brokers.grow(topic, *to, brokers::ValidateOnly::No)?,
-        };
-        response.map_err(|refusal| validation::error(topic, &[refusal]))?;
+    let mut refused = brokers.create_all(&plan.creations(), brokers::ValidateOnly::No)?;
+    refused.extend(brokers.grow_all(&plan.growths(), brokers::ValidateOnly::No)?);
+    for PlannedChange { topic, .. } in plan.steps() {
+        if let Some(refusal) = refused.remove(topic.as_str()) {
+            return Err(validation::error(topic, &[refusal]));
+        }
     }
-    for raise in plan.raises() {
-        let response = brokers.raise(raise, brokers::ValidateOnly::No)?;
+    let responses = brokers.raise_all(plan.raises(), brokers::ValidateOnly::No)?;
+    for (raise, response) in plan.raises().iter().zip(responses) {
         response.map_err(|refusal| validation::error(&raise.topic, &[refusal]))?;
     }
     await_changes(&brokers, topology, plan)
@@ -393,8 +392,9 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         };
         return Err(VerifyError::Topics { list, hint });
     }
+    let sessions = sessions(brokers, topology)?;
     let pipelines = topology.pipelines.iter().map(|pipeline| {
-        let session = session(brokers, topology, pipeline)?;
+        let session = session(&sessions, pipeline)?;
         let partitions = found
             .get(&pipeline.source)
             .map_or(0, plan::TopicDescription::partitions);
@@ -455,17 +455,28 @@ fn startup_warnings(plan: &TopicPlan, found: &TopicDescriptions) -> Vec<SettingW
     too_low.chain(unknown).chain(risks).collect()
 }
 
+/// Returns the session timeouts that the brokers set, by group.
+fn sessions<'a>(
+    brokers: &Brokers,
+    topology: &'a Topology,
+) -> Result<BTreeMap<&'a str, Duration>, AdminError> {
+    let groups = topology
+        .pipelines
+        .iter()
+        .map(|pipeline| pipeline.group.as_str());
+    match topology.kafka.protocol {
+        Protocol::Classic => Ok(BTreeMap::new()),
+        Protocol::Consumer => brokers.group_sessions(&Vec::from_iter(groups)),
+    }
+}
+
 /// Returns the broker-side session timeout of a pipeline's group. It must exceed the transaction
 /// timeout, or the next owner of a partition would have to wait for the open transaction.
 fn session(
-    brokers: &Brokers,
-    topology: &Topology,
+    sessions: &BTreeMap<&str, Duration>,
     pipeline: &Pipeline,
 ) -> Result<Option<Duration>, VerifyError> {
-    let session = match topology.kafka.protocol {
-        Protocol::Classic => None,
-        Protocol::Consumer => brokers.group_session(&pipeline.group)?,
-    };
+    let session = sessions.get(pipeline.group.as_str()).copied();
     let transaction = pipeline.policy.flow.transaction_timeout;
     match session {
         Some(session) if session <= transaction => Err(VerifyError::Session {
@@ -500,11 +511,12 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
             .iter()
             .filter_map(|pipeline| Some((pipeline, pipeline.policy.sources.as_ref()?)))
     };
-    let is_source = |topic: &str| all_sources().any(|(_, sources)| sources.matches(topic));
-    let (listed, mut found) = brokers.topics(is_source)?;
+    let listing = brokers.list()?;
+    let names = listing.topics().iter().map(|topic| topic.name().to_owned());
+    let listed = BTreeSet::from_iter(names);
     let drained = Drained::among(topology, &listed);
     let specs = topic_spec::topics(topology, &drained);
-    let mut topics: Vec<_> = specs.into_iter().map(|spec| spec.topic).collect();
+    let mut topics: BTreeSet<_> = specs.into_iter().map(|spec| spec.topic).collect();
     for (_, sources) in all_sources() {
         // The listing lacks the named topics that are missing or forbidden.
         let names = listed
@@ -517,11 +529,7 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
                 .map(TopicName::new),
         );
     }
-    for topic in &topics {
-        if !found.contains_key(topic) {
-            found.insert(topic.clone(), brokers.look(topic)?);
-        }
-    }
+    let found = brokers.look_all(&listing, &topics)?;
     let broker = brokers.settings(any_source(topology))?;
     let mut plan = plan::safety::plan(topology, &drained, &found, broker);
     for (pipeline, sources) in all_sources() {

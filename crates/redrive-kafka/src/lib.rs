@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod client;
+pub mod concurrent;
 pub mod consumer;
 pub mod copier;
 mod drained;

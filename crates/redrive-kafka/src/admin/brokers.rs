@@ -1,11 +1,11 @@
-//! Sequential, blocking admin requests about topics.
+//! Blocking admin requests about topics. One request covers as many topics as it can.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
-use std::thread;
 use std::time::Duration;
+use std::{slice, thread};
 
 use rdkafka::TopicPartitionList;
 use rdkafka::admin::{AdminClient, AdminOptions};
@@ -22,9 +22,12 @@ use crate::client::error::AdminError;
 use crate::client::offsets;
 use crate::client::raw::configs::{self, ConfigRequest, ConfigResponse, Resource};
 pub(super) use crate::client::raw::create::ValidateOnly;
-use crate::client::raw::create::{self, CreateRequest, Refusal};
+use crate::client::raw::create::{self, CreateRequest, NewTopic, Refusal};
+use crate::client::raw::{self, DescribedTopic};
 use crate::client::rebootstrap::WatchedClient;
+use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
+use crate::concurrent;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
@@ -34,6 +37,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Keeps a response with the settings of many topics under a megabyte.
 const TOPICS_PER_REQUEST: usize = 200;
+
+/// Kafka's controller refuses a request for which it would write over 10,000 metadata records: one for
+/// each topic, partition and setting. A fifth of that leaves a slow controller time to respond.
+const RECORDS_PER_REQUEST: usize = 2_000;
 
 /// Backoff between retries.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -74,22 +81,25 @@ impl DescribeOutcome {
 /// The response to a change. The outer error means that no broker responded.
 type ChangeResponse = Result<Result<(), Refusal>, AdminError>;
 
+/// The topics whose change the brokers have refused. The error means that no broker responded.
+type Refusals<'a> = Result<BTreeMap<&'a str, Refusal>, AdminError>;
+
 pub(super) struct Brokers {
     client: WatchedClient<AdminClient<ErrorContext>>,
     /// Sends the first request and receives connection errors. An admin client's error queue is
     /// never polled.
     listener: RequestClient,
-    settings: OnceCell<BrokerSettings>,
+    settings: OnceLock<BrokerSettings>,
 }
 
 impl Brokers {
     pub(super) fn connect(topology: &Topology) -> Result<Self, AdminError> {
         let config = config::admin(&topology.kafka, &topology.app);
-        let client = config::create(&config, ErrorContext::default(), &topology.kafka)?;
+        let client = config::create(&config, ErrorContext::default(), &topology.kafka);
         Ok(Self {
-            client,
+            client: client.map(WatchedClient::closing_in_background)?,
             listener: connection::open(&config, &topology.kafka)?,
-            settings: OnceCell::new(),
+            settings: OnceLock::new(),
         })
     }
 
@@ -178,34 +188,58 @@ impl Brokers {
         Ok(DescribeOutcome::of(found, config))
     }
 
-    /// Lists all topics that the principal may describe, and describes the wanted ones in batches.
-    /// A topic that has an error or is being created gets no description.
-    pub(super) fn topics(
+    /// Lists all topics that the principal may describe.
+    pub(super) fn list(&self) -> Result<Metadata, AdminError> {
+        self.metadata(None, REQUEST_TIMEOUT)
+    }
+
+    /// Like [`Self::look`] for each of `wanted`. `listing` is the result of [`Self::list`].
+    pub(super) fn look_all(
         &self,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<(BTreeSet<String>, TopicDescriptions), AdminError> {
-        let metadata = self.metadata(None, REQUEST_TIMEOUT)?;
-        let all = metadata.topics().iter();
-        let wanted = all
-            .clone()
-            .filter(|topic| topic.error().is_none() && is_wanted(topic.name()));
+        listing: &Metadata,
+        wanted: &BTreeSet<TopicName>,
+    ) -> Result<TopicDescriptions, AdminError> {
+        let is_usable = |topic: &&MetadataTopic| {
+            topic.error().is_none() && wanted.contains(&TopicName::new(topic.name()))
+        };
+        let listed = Vec::from_iter(listing.topics().iter().filter(is_usable));
+        let resources = Vec::from_iter(listed.iter().map(|topic| Resource::Topic(topic.name())));
+        let responses = self.configs(&resources, ConfigRequest::Describe)?;
         let mut described = TopicDescriptions::new();
-        for batch in Vec::from_iter(wanted).chunks(TOPICS_PER_REQUEST) {
-            let resources = Vec::from_iter(batch.iter().map(|topic| Resource::Topic(topic.name())));
-            let client = self.client.inner();
-            let request = ConfigRequest::Describe;
-            let responses = configs::request_all(client, &resources, request, REQUEST_TIMEOUT)
-                .map_err(|error| self.unreachable(error))?;
-            for (topic, config) in batch.iter().zip(responses) {
-                if let DescribeOutcome::Complete(found) = DescribeOutcome::of(topic, config) {
-                    described.insert(TopicName::new(topic.name()), found);
-                }
+        for (topic, config) in listed.into_iter().zip(responses) {
+            if let DescribeOutcome::Complete(found) = DescribeOutcome::of(topic, config) {
+                described.insert(TopicName::new(topic.name()), found);
             }
         }
-        Ok((
-            all.map(|topic| topic.name().to_owned()).collect(),
-            described,
-        ))
+        // The others are missing, forbidden or being created.
+        let mut others = Vec::from_iter(wanted);
+        others.retain(|topic| !described.contains_key(*topic));
+        for topic in self.missing_among(&others)? {
+            described.insert(topic.clone(), TopicDescription::Missing);
+        }
+        others.retain(|topic| !described.contains_key(*topic));
+        let found = concurrent::try_map(&others, |topic| self.look(topic))?;
+        described.extend(others.into_iter().cloned().zip(found));
+        Ok(described)
+    }
+
+    /// Returns the topics that are known not to exist. There are none if any topic has another error.
+    fn missing_among<'a>(
+        &self,
+        topics: &[&'a TopicName],
+    ) -> Result<Vec<&'a TopicName>, AdminError> {
+        if topics.is_empty() {
+            return Ok(Vec::new());
+        }
+        match raw::topics_of(self.client.inner(), topics, REQUEST_TIMEOUT) {
+            Ok(found) => {
+                let all = topics.iter().zip(found);
+                let missing = all.filter(|(_, found)| *found == DescribedTopic::Missing);
+                Ok(missing.map(|(topic, _)| *topic).collect())
+            }
+            Err(error) if is_unanswered(&error) => Err(self.unreachable(error)),
+            Err(_) => Ok(Vec::new()),
+        }
     }
 
     /// Returns an upper bound of the group's lag on a topic. Transaction markers are included.
@@ -219,14 +253,14 @@ impl Brokers {
         let config = config::uncommitted_consumer(kafka, pipeline);
         let group = connection::open(&config, kafka)?;
         let name = TopicName::new(topic);
-        let all = || offsets::partitions(partitions);
+        let all = offsets::partitions(partitions);
         // Fetch committed offsets first, so that the end offsets cannot be lower.
-        let committed = offsets::committed_in(&group, &name, all(), REQUEST_TIMEOUT)
+        let committed = offsets::committed_in(&group, &name, all, REQUEST_TIMEOUT)
             .map_err(|error| offsets_unavailable(&group, topic, &error))?;
+        let logs = offsets::logs_in(&group, &name, partitions, REQUEST_TIMEOUT)
+            .map_err(|error| self.unreachable(error))?;
         let mut waiting = 0_u64;
-        for partition in all() {
-            let log = offsets::log(&group, &name, partition, REQUEST_TIMEOUT)
-                .map_err(|error| self.unreachable(error))?;
+        for (partition, log) in logs {
             let next = committed
                 .get(&partition)
                 .map_or(log.start, |(next, _)| log.start.max(*next));
@@ -235,51 +269,94 @@ impl Brokers {
         Ok(waiting)
     }
 
-    /// Creates a topic. `TopicAlreadyExists` counts as success, since the caller describes it
-    /// again.
     pub(super) fn create(
         &self,
         topic: &str,
         new: &NewTopicSpec,
         trial: ValidateOnly,
     ) -> ChangeResponse {
-        let request = CreateRequest::Topic {
-            partitions: new.partitions,
-            replication: new.replication,
-            config: &new.config,
-        };
-        Ok(match self.send(topic, request, trial)? {
-            Err(refusal) if refusal.code == RDKafkaErrorCode::TopicAlreadyExists => Ok(()),
-            response => response,
-        })
+        let mut refusals = self.create_all(&BTreeMap::from([(topic, new)]), trial)?;
+        Ok(refusals.remove(topic).map_or(Ok(()), Err))
+    }
+
+    /// Creates topics. `TopicAlreadyExists` counts as success, since the caller describes them again.
+    pub(super) fn create_all<'a>(
+        &self,
+        topics: &BTreeMap<&'a str, &NewTopicSpec>,
+        trial: ValidateOnly,
+    ) -> Refusals<'a> {
+        let new = Vec::from_iter(topics.iter().map(|(name, spec)| NewTopic {
+            name,
+            partitions: spec.partitions,
+            replication: spec.replication,
+            config: &spec.config,
+        }));
+        let records = |topic: &NewTopic<'_>| 1 + topic.partitions + topic.config.len();
+        let mut responses = Vec::new();
+        for batch in batches(&new, records) {
+            responses.extend(self.send(CreateRequest::Topics(batch), trial)?);
+        }
+        let mut refusals = refusals(topics.keys().copied(), responses);
+        refusals.retain(|_, refusal| refusal.code != RDKafkaErrorCode::TopicAlreadyExists);
+        Ok(refusals)
     }
 
     pub(super) fn grow(&self, topic: &str, to: usize, trial: ValidateOnly) -> ChangeResponse {
-        Ok(
-            match self.send(topic, CreateRequest::Partitions(to), trial)? {
-                // It has that many already, because a worker or a command has added them meanwhile.
-                Err(refusal) if refusal.code == RDKafkaErrorCode::InvalidPartitions => Ok(()),
-                response => response,
-            },
-        )
+        let mut refusals = self.grow_all(&BTreeMap::from([(topic, to)]), trial)?;
+        Ok(refusals.remove(topic).map_or(Ok(()), Err))
+    }
+
+    /// Adds partitions to each topic, up to its total.
+    pub(super) fn grow_all<'a>(
+        &self,
+        totals: &BTreeMap<&'a str, usize>,
+        trial: ValidateOnly,
+    ) -> Refusals<'a> {
+        let all = Vec::from_iter(totals.iter().map(|(topic, total)| (*topic, *total)));
+        let mut responses = Vec::new();
+        for batch in batches(&all, |(_, total)| *total) {
+            responses.extend(self.send(CreateRequest::Partitions(batch), trial)?);
+        }
+        let mut refusals = refusals(totals.keys().copied(), responses);
+        // It has that many already, because a worker or a command has added them meanwhile.
+        refusals.retain(|_, refusal| refusal.code != RDKafkaErrorCode::InvalidPartitions);
+        Ok(refusals)
     }
 
     /// Raises one setting of a topic, and leaves the others unchanged.
-    pub(super) fn raise(
+    pub(super) fn raise(&self, raise: &Raise, trial: ValidateOnly) -> ChangeResponse {
+        let mut responses = self.raise_all(slice::from_ref(raise), trial)?;
+        Ok(responses.remove(0))
+    }
+
+    /// Like [`Self::raise`], with one request for each new value. The responses are in order.
+    pub(super) fn raise_all(
         &self,
-        Raise {
-            topic, setting, to, ..
-        }: &Raise,
+        raises: &[Raise],
         trial: ValidateOnly,
-    ) -> ChangeResponse {
-        let value = to.to_string();
-        let validate_only = trial == ValidateOnly::Yes;
-        let request = ConfigRequest::Set {
-            name: setting,
-            value: &value,
-            validate_only,
+    ) -> Result<Vec<Result<(), Refusal>>, AdminError> {
+        let mut by_value = BTreeMap::<_, BTreeSet<&str>>::new();
+        for raise in raises {
+            let topics = by_value.entry((raise.setting, raise.to)).or_default();
+            topics.insert(&raise.topic);
+        }
+        let mut refused = BTreeMap::new();
+        for ((name, to), topics) in by_value {
+            let request = ConfigRequest::Set {
+                name,
+                value: &to.to_string(),
+                validate_only: trial == ValidateOnly::Yes,
+            };
+            let resources = Vec::from_iter(topics.iter().copied().map(Resource::Topic));
+            let responses = self.configs(&resources, request)?;
+            refused.insert((name, to), refusals(topics, responses));
+        }
+        let refusal = |raise: &Raise| {
+            let topics = refused.get(&(raise.setting, raise.to))?;
+            topics.get(raise.topic.as_str()).cloned()
         };
-        Ok(self.configs(Resource::Topic(topic), request)?.map(drop))
+        let response = |raise| refusal(raise).map_or(Ok(()), Err);
+        Ok(raises.iter().map(response).collect())
     }
 
     /// Returns the settings of one broker. They are empty if they are unavailable or denied.
@@ -351,38 +428,85 @@ impl Brokers {
         }
     }
 
-    /// Returns the session timeout of a KIP-848 group, or `None` if it is unavailable or denied.
-    pub(super) fn group_session(&self, group: &str) -> Result<Option<Duration>, AdminError> {
-        let Ok(config) = self.describe(Resource::Group(group))? else {
-            return Ok(None);
+    /// Returns the session timeouts of distinct KIP-848 groups. Omits those that are unavailable or
+    /// denied.
+    pub(super) fn group_sessions<'a>(
+        &self,
+        groups: &[&'a str],
+    ) -> Result<BTreeMap<&'a str, Duration>, AdminError> {
+        let resources = Vec::from_iter(groups.iter().copied().map(Resource::Group));
+        let responses = self.configs(&resources, ConfigRequest::Describe)?;
+        let session = |(group, response): (&'a str, ConfigResponse)| {
+            let millis = response
+                .ok()?
+                .get("consumer.session.timeout.ms")?
+                .parse()
+                .ok()?;
+            Some((group, Duration::from_millis(millis)))
         };
-        let millis = config
-            .get("consumer.session.timeout.ms")
-            .and_then(|value| value.parse().ok());
-        Ok(millis.map(Duration::from_millis))
+        let all = groups.iter().copied().zip(responses);
+        Ok(all.filter_map(session).collect())
     }
 
     fn describe(&self, resource: Resource<'_>) -> Result<ConfigResponse, AdminError> {
-        self.configs(resource, ConfigRequest::Describe)
-    }
-
-    fn configs(
-        &self,
-        resource: Resource<'_>,
-        request: ConfigRequest<'_>,
-    ) -> Result<ConfigResponse, AdminError> {
+        let request = ConfigRequest::Describe;
         configs::request(self.client.inner(), resource, request, REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))
     }
 
-    fn send(&self, topic: &str, request: CreateRequest<'_>, trial: ValidateOnly) -> ChangeResponse {
-        create::request(self.client.inner(), topic, request, trial, REQUEST_TIMEOUT)
+    /// The responses are in the order of `resources`.
+    fn configs(
+        &self,
+        resources: &[Resource<'_>],
+        request: ConfigRequest<'_>,
+    ) -> Result<Vec<ConfigResponse>, AdminError> {
+        let mut responses = Vec::new();
+        for batch in resources.chunks(TOPICS_PER_REQUEST) {
+            let response =
+                configs::request_all(self.client.inner(), batch, request, REQUEST_TIMEOUT);
+            responses.extend(response.map_err(|error| self.unreachable(error))?);
+        }
+        Ok(responses)
+    }
+
+    fn send(
+        &self,
+        request: CreateRequest<'_>,
+        trial: ValidateOnly,
+    ) -> Result<Vec<Result<(), Refusal>>, AdminError> {
+        create::request(self.client.inner(), request, trial, REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))
     }
 
     fn unreachable(&self, source: KafkaError) -> AdminError {
         unreachable(&self.listener, &source)
     }
+}
+
+/// Splits changes into requests. A change with too many `records` gets a request of its own.
+fn batches<T>(changes: &[T], records: impl Fn(&T) -> usize) -> Vec<&[T]> {
+    let mut batches = Vec::new();
+    let mut rest = changes;
+    while !rest.is_empty() {
+        let mut total = 0;
+        let fitting = rest.iter().take_while(|change| {
+            total += records(change);
+            total <= RECORDS_PER_REQUEST
+        });
+        let (batch, later) = rest.split_at(fitting.count().max(1));
+        batches.push(batch);
+        rest = later;
+    }
+    batches
+}
+
+fn refusals<'a, T>(
+    topics: impl IntoIterator<Item = &'a str>,
+    responses: Vec<Result<T, Refusal>>,
+) -> BTreeMap<&'a str, Refusal> {
+    let all = topics.into_iter().zip(responses);
+    all.filter_map(|(topic, response)| Some((topic, response.err()?)))
+        .collect()
 }
 
 /// Without the ACL DESCRIBE on the group, a request for its offsets only times out.
@@ -398,5 +522,17 @@ fn offsets_unavailable(
             detail: format!("cannot read the group's offsets: {}", error.text),
         },
         Some(_) | None => outage,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_has_as_many_changes_as_fit_and_at_least_one() {
+        let changes = [900, 1_100, 1, 5_000, 2, 3];
+        let expected: [&[usize]; 4] = [&[900, 1_100], &[1], &[5_000], &[2, 3]];
+        assert_eq!(batches(&changes, |records| *records), expected);
     }
 }

@@ -461,23 +461,3 @@ impl OffsetFetcher {
         answered.collect()
     }
 }
-
-/// Runs all requests concurrently, the last one on this thread.
-fn run_concurrently<Q: Send, A: Send>(
-    mut questions: Vec<Q>,
-    ask: impl Fn(Q) -> A + Sync,
-) -> Vec<A> {
-    let last = questions.pop();
-    thread::scope(|scope| {
-        let others: Vec<_> = questions
-            .into_iter()
-            .map(|question| scope.spawn(|| ask(question)))
-            .collect();
-        let last = last.map(&ask);
-        others
-            .into_iter()
-            .map(|asked| asked.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
-            .chain(last)
-            .collect()
-    })
-}

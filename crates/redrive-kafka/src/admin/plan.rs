@@ -362,6 +362,28 @@ impl TopicPlan {
         &self.raises
     }
 
+    /// The topics to create.
+    pub(super) fn creations(&self) -> BTreeMap<&str, &NewTopicSpec> {
+        let mut topics = BTreeMap::new();
+        for step in &self.steps {
+            if let TopicAction::Create(new) = &step.change {
+                topics.entry(step.topic.as_str()).or_insert(new);
+            }
+        }
+        topics
+    }
+
+    /// The topics to grow, each with its new partition count.
+    pub(super) fn growths(&self) -> BTreeMap<&str, usize> {
+        let mut topics = BTreeMap::new();
+        for step in &self.steps {
+            if let TopicAction::Grow { to, .. } = step.change {
+                topics.insert(step.topic.as_str(), to);
+            }
+        }
+        topics
+    }
+
     pub(super) fn take_raises(&mut self) -> Vec<Raise> {
         std::mem::take(&mut self.raises)
     }

@@ -3,7 +3,6 @@
 //! They are safe next to running workers: none joins a group, commits an offset or uses a worker's
 //! transactional id.
 
-use std::thread;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
@@ -15,6 +14,7 @@ use crate::client::connection::{self, RequestClient, unreachable};
 use crate::client::error::AdminError;
 use crate::client::raw::configs::{self, ConfigRequest, Resource};
 use crate::client::{config, round_trip};
+use crate::concurrent;
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::Topology;
 
@@ -62,7 +62,7 @@ impl<'a> ClusterProbe<'a> {
             .map_err(|error| self.unreachable(&error))?;
         let client = self.client.client();
         // Only the named broker can answer this request. A denial is a response too.
-        let responds = |id| {
+        let responds = |&id: &i32| {
             configs::request(
                 client,
                 Resource::Broker(id),
@@ -73,24 +73,16 @@ impl<'a> ClusterProbe<'a> {
         };
         let mut reached = Vec::new();
         let mut silent = Vec::new();
-        thread::scope(|scope| {
-            let requests: Vec<_> = metadata
-                .brokers()
-                .iter()
-                .map(|broker| {
-                    let id = broker.id();
-                    (broker, scope.spawn(move || responds(id)))
-                })
-                .collect();
-            for (broker, request) in requests {
-                let list = if request.join().unwrap_or(false) {
-                    &mut reached
-                } else {
-                    &mut silent
-                };
-                list.push(format!("{}:{}", broker.host(), broker.port()));
-            }
-        });
+        let brokers = metadata.brokers();
+        let ids = Vec::from_iter(brokers.iter().map(|broker| broker.id()));
+        for (broker, has_responded) in brokers.iter().zip(concurrent::map(&ids, responds)) {
+            let list = if has_responded {
+                &mut reached
+            } else {
+                &mut silent
+            };
+            list.push(format!("{}:{}", broker.host(), broker.port()));
+        }
         Ok((reached, silent))
     }
 

@@ -10,35 +10,45 @@ use crate::admin::plan::{
 };
 use crate::client::error::AdminError;
 use crate::client::raw::create::Refusal;
+use crate::concurrent;
 
 /// Adapts the changes to what the brokers accept, and refuses the others.
 pub(super) fn validate_changes(brokers: &Brokers, plan: &mut TopicPlan) -> Result<(), AdminError> {
-    for PlannedChange { topic, change, .. } in plan.steps().to_vec() {
-        match change {
-            TopicAction::Keep { .. }
-            | TopicAction::Drain { .. }
-            | TopicAction::Hold { .. }
-            | TopicAction::Refuse(_) => {}
-            TopicAction::Create(new) => {
-                match creatable(brokers, &topic, &new, &plan.leeway(&topic))? {
-                    Fallback::Accepted(new, warnings) => {
-                        plan.replace(&topic, &TopicAction::Create(new));
-                        for warning in warnings {
-                            plan.add_warning(&topic, warning);
-                        }
-                    }
-                    Fallback::Refused(refusals) => plan.replace(&topic, &refuse(&refusals)),
+    let wanted = plan.clone();
+    let mut refused = brokers.create_all(&wanted.creations(), ValidateOnly::Yes)?;
+    refused.extend(brokers.grow_all(&wanted.growths(), ValidateOnly::Yes)?);
+    let is_refused = |step: &&PlannedChange| {
+        matches!(
+            step.change,
+            TopicAction::Create(_) | TopicAction::Grow { .. }
+        ) && refused.contains_key(step.topic.as_str())
+    };
+    let steps = Vec::from_iter(wanted.steps().iter().filter(is_refused));
+    let fallbacks = concurrent::try_map(&steps, |step| {
+        if let TopicAction::Create(new) = &step.change {
+            return creatable(brokers, &step.topic, new, &wanted.leeway(&step.topic));
+        }
+        let refusal = refused.get(step.topic.as_str()).cloned();
+        Ok(Fallback::Refused(Vec::from_iter(refusal)))
+    })?;
+    for (PlannedChange { topic, .. }, fallback) in steps.into_iter().zip(fallbacks) {
+        match fallback {
+            Fallback::Accepted(new, warnings) => {
+                plan.replace(topic, &TopicAction::Create(new));
+                for warning in warnings {
+                    plan.add_warning(topic, warning);
                 }
             }
-            TopicAction::Grow { to, .. } => {
-                if let Err(refusal) = brokers.grow(&topic, to, ValidateOnly::Yes)? {
-                    plan.replace(&topic, &refuse(&[refusal]));
-                }
-            }
+            Fallback::Refused(refusals) => plan.replace(topic, &refuse(&refusals)),
         }
     }
-    for raise in plan.take_raises() {
-        validate_raise(brokers, plan, raise)?;
+    let raises = plan.take_raises();
+    let responses = brokers.raise_all(&raises, ValidateOnly::Yes)?;
+    for (raise, response) in raises.into_iter().zip(responses) {
+        match response {
+            Ok(()) => plan.add_raise(raise),
+            Err(refusal) => adapt_raise(brokers, plan, raise, refusal)?,
+        }
     }
     Ok(())
 }
@@ -64,11 +74,12 @@ pub(super) fn error(topic: &str, refusals: &[Refusal]) -> AdminError {
     }
 }
 
-fn validate_raise(brokers: &Brokers, plan: &mut TopicPlan, raise: Raise) -> Result<(), AdminError> {
-    let Err(refusal) = brokers.raise(&raise, ValidateOnly::Yes)? else {
-        plan.add_raise(raise);
-        return Ok(());
-    };
+fn adapt_raise(
+    brokers: &Brokers,
+    plan: &mut TopicPlan,
+    raise: Raise,
+    refusal: Refusal,
+) -> Result<(), AdminError> {
     let Raise {
         topic,
         setting,

@@ -23,7 +23,7 @@ pub(crate) type RequestClient = WatchedClient<BaseConsumer<ErrorContext>>;
 
 /// Creates a client without sending a request.
 pub(crate) fn open(config: &ClientConfig, kafka: &Kafka) -> Result<RequestClient, SettingsError> {
-    config::create(config, ErrorContext::default(), kafka)
+    config::create(config, ErrorContext::default(), kafka).map(WatchedClient::closing_in_background)
 }
 
 /// Keeps the most telling recent connection error. It sees closed connections only if the

@@ -16,11 +16,8 @@ pub(crate) struct LookupConsumer(pub(crate) WatchedClient<BaseConsumer<CallbackC
 
 impl LookupConsumer {
     pub(crate) fn new(config: &ClientConfig, kafka: &Kafka) -> Result<Self, ClientError> {
-        Ok(Self(config::create(
-            config,
-            CallbackContext::new("lookup"),
-            kafka,
-        )?))
+        let client = config::create(config, CallbackContext::new("lookup"), kafka);
+        Ok(Self(client.map(WatchedClient::closing_in_background)?))
     }
 
     /// Serves log events. This client receives no records.

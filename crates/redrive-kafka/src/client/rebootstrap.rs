@@ -54,7 +54,24 @@ pub(crate) fn on_error(error: &KafkaError) {
 }
 
 /// A client that is watched until this is dropped. The watcher thread never destroys the client.
-pub(crate) struct WatchedClient<C>(Arc<C>);
+pub(crate) struct WatchedClient<C> {
+    client: Arc<C>,
+    /// Dropped after `client`, so it has the last reference.
+    closer: Closer,
+}
+
+/// Drops a client on a thread of its own.
+struct Closer(Option<Arc<dyn AnyClient>>);
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        if let Some(client) = self.0.take() {
+            // If no thread starts, the client is dropped here.
+            let thread = thread::Builder::new().name("close-client".to_owned());
+            let _detached = thread.spawn(move || drop(client));
+        }
+    }
+}
 
 struct Watched {
     client: Arc<dyn AnyClient>,
@@ -87,7 +104,17 @@ impl<C: AnyClient> WatchedClient<C> {
             token,
             missed_checks: 0,
         });
-        Ok(Self(client))
+        Ok(Self {
+            client,
+            closer: Closer(None),
+        })
+    }
+
+    /// For a client that has nothing to finish, since it joins no group and writes no record. The
+    /// drop of an `rdkafka` consumer or admin client waits for the end of a poll of 100 ms.
+    pub(crate) fn closing_in_background(mut self) -> Self {
+        self.closer.0 = Some(self.client.clone());
+        self
     }
 
     /// Offers these brokers to the clients that have the same bootstrap servers and reach none.
@@ -102,7 +129,7 @@ impl<C: AnyClient> WatchedClient<C> {
             .collect();
         for watched in clients().iter_mut().flatten() {
             if !addresses.is_empty()
-                && ptr::addr_eq(Arc::as_ptr(&watched.client), Arc::as_ptr(&self.0))
+                && ptr::addr_eq(Arc::as_ptr(&watched.client), Arc::as_ptr(&self.client))
             {
                 watched.shared_brokers = CString::new(addresses.join(",")).ok();
             }
@@ -114,7 +141,7 @@ impl<C> Deref for WatchedClient<C> {
     type Target = Arc<C>;
 
     fn deref(&self) -> &Arc<C> {
-        &self.0
+        &self.client
     }
 }
 
@@ -122,7 +149,7 @@ impl<C> Drop for WatchedClient<C> {
     fn drop(&mut self) {
         if let Some(clients) = clients().as_mut() {
             clients.retain(|watched| {
-                !ptr::addr_eq(Arc::as_ptr(&watched.client), Arc::as_ptr(&self.0))
+                !ptr::addr_eq(Arc::as_ptr(&watched.client), Arc::as_ptr(&self.client))
             });
         }
     }
@@ -226,6 +253,34 @@ mod tests {
         let kafka = fixture::kafka(bootstrap);
         let config = config::lane_consumer(&kafka, &fixture::pipeline("p"));
         config::create(&config, ErrorContext::default(), &kafka).unwrap()
+    }
+
+    /// Reports the thread that drops it.
+    struct DropContext(crossbeam_channel::Sender<thread::ThreadId>);
+
+    impl ClientContext for DropContext {}
+    impl ConsumerContext for DropContext {}
+
+    impl Drop for DropContext {
+        fn drop(&mut self) {
+            self.0.send(thread::current().id()).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_drop_waits_for_the_client_unless_it_closes_in_the_background() {
+        let cluster = MockCluster::new(1).unwrap();
+        let kafka = fixture::kafka(&cluster.bootstrap_servers());
+        let config = config::lane_consumer(&kafka, &fixture::pipeline("p"));
+        let (sender, dropped) = crossbeam_channel::unbounded();
+        let open = || -> WatchedClient<BaseConsumer<_>> {
+            config::create(&config, DropContext(sender.clone()), &kafka).unwrap()
+        };
+        let this = thread::current().id();
+        drop(open());
+        assert_eq!(dropped.try_recv(), Ok(this));
+        drop(open().closing_in_background());
+        assert_ne!(dropped.recv_timeout(PATIENCE).unwrap(), this);
     }
 
     #[test]

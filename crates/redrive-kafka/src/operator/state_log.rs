@@ -73,6 +73,12 @@ impl<'a> StateLog<'a> {
         self.read_from(|_| None, each)
     }
 
+    /// Returns an upper bound of the number of records.
+    pub(crate) fn size(&self) -> Result<u64, OpsError> {
+        let logs = self.ends(&self.consumer)?.into_values();
+        Ok(logs.map(|log| log.end.since(log.start)).sum())
+    }
+
     /// Fails while an open transaction hides the end of a partition.
     pub fn check_settled(&self, kafka: &Kafka) -> Result<(), OpsError> {
         let config = config::uncommitted_consumer(kafka, self.pipeline);
@@ -129,14 +135,10 @@ impl<'a> StateLog<'a> {
         if let Some(error) = found.error() {
             return Err(self.cannot(RDKafkaErrorCode::from(error).to_string()));
         }
-        let mut ends = BTreeMap::new();
-        for partition in offsets::partitions(found.partitions().len()) {
-            let log = offsets::log(consumer, self.topic, partition, REQUEST_TIMEOUT)
-                .map_err(|error| unreachable(consumer, &error))?;
-            if !log.is_empty() {
-                ends.insert(partition, log);
-            }
-        }
+        let count = found.partitions().len();
+        let mut ends = offsets::logs_in(consumer, self.topic, count, REQUEST_TIMEOUT)
+            .map_err(|error| unreachable(consumer, &error))?;
+        ends.retain(|_, log| !log.is_empty());
         Ok(ends)
     }
 

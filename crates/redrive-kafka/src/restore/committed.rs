@@ -46,16 +46,33 @@ impl Committed {
         partition: Partition,
         timeout: Duration,
     ) -> KafkaResult<Self> {
-        let place = |lane| (pipeline.topic_of(lane).clone(), partition);
-        let places: Vec<_> = pipeline.policy.topic_lanes().map(place).collect();
-        let stored = offsets::committed(client, &places, timeout)?;
-        let mut committed = Self::default();
-        for lane in pipeline.policy.topic_lanes() {
-            if let Some(stored) = stored.get(&place(lane)) {
-                committed.add(lane, stored.next, &stored.metadata);
+        let mut tasks = Self::fetch_all(client, pipeline, &[partition], timeout)?;
+        Ok(tasks.remove(&partition).unwrap_or_default())
+    }
+
+    /// Like [`Self::fetch`], for each of `tasks`.
+    pub(super) fn fetch_all(
+        client: &BaseConsumer<impl ConsumerContext>,
+        pipeline: &Pipeline,
+        tasks: &[Partition],
+        timeout: Duration,
+    ) -> KafkaResult<BTreeMap<Partition, Self>> {
+        let place = |lane, task| (pipeline.topic_of(lane).clone(), task);
+        let lanes = || pipeline.policy.topic_lanes();
+        let places = tasks
+            .iter()
+            .flat_map(|&task| lanes().map(move |lane| place(lane, task)));
+        let stored = offsets::committed(client, &Vec::from_iter(places), timeout)?;
+        let of_task = |&task: &Partition| {
+            let mut committed = Self::default();
+            for lane in lanes() {
+                if let Some(stored) = stored.get(&place(lane, task)) {
+                    committed.add(lane, stored.next, &stored.metadata);
+                }
             }
-        }
-        Ok(committed)
+            (task, committed)
+        };
+        Ok(tasks.iter().map(of_task).collect())
     }
 
     pub(super) fn has_offset(&self, lane: Lane) -> bool {

@@ -258,14 +258,19 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// Whether the task has last run with other idempotency keys.
+    pub(super) fn has_other_ids(&self, committed: &Committed) -> bool {
+        let hashes = committed.hashes.get(&Lane::Source);
+        hashes.is_some_and(|hashes| hashes.ids != self.topology.hashes.ids)
+    }
+
     fn check_ids(
         &self,
         partition: Partition,
         committed: &Committed,
         state: &RestoredState,
     ) -> Result<(), NotRead> {
-        let hashes = committed.hashes.get(&Lane::Source);
-        if hashes.is_none_or(|hashes| hashes.ids == self.topology.hashes.ids) {
+        if !self.has_other_ids(committed) {
             return Ok(());
         }
         let Some(position) = state

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -12,8 +13,10 @@ use serde::Serialize;
 use crate::client::config;
 use crate::client::error::OpsError;
 use crate::client::lookup::LookupConsumer;
+use crate::client::offsets;
 use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::raw::{self, DescribedTopic};
+use crate::concurrent;
 use crate::operator::state_log::StateLog;
 use crate::restore::committed::Committed;
 use crate::restore::comparison::{Comparison, Owner};
@@ -35,6 +38,9 @@ use predecessor::Predecessor;
 
 /// The first request also has to connect.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// A state topic with more offsets is read only while no other large state is in memory. A record
+/// takes about 1 kB while it is prefetched.
+const LARGE_STATE: u64 = 5_000;
 const GROWING: &str = "the source has grown, and the workers move its keys";
 
 /// How a topology differs from what is deployed.
@@ -69,24 +75,24 @@ impl Deployment {
     /// Never fails: what cannot be read is reported as not checked.
     pub fn compare(topology: &Topology) -> Self {
         let leftovers = leftovers::find(topology);
-        let mut changes = Vec::new();
-        for pipeline in &topology.pipelines {
+        let large_state = Mutex::new(());
+        let changes = concurrent::map(&topology.pipelines, |pipeline| {
             let mut found = Findings::default();
             let others = leftovers.as_deref().unwrap_or_default();
-            if let Err(error) = found.compare(topology, pipeline, others) {
+            if let Err(error) = found.compare(topology, pipeline, others, &large_state) {
                 found.add_failure(error);
             }
             if let Err(error) = &leftovers {
                 found.not_checked("removed pipelines", error);
             }
-            changes.extend(found.0.into_iter().map(|(verdict, text)| Change {
+            Vec::from_iter(found.0.into_iter().map(|(verdict, text)| Change {
                 pipeline: pipeline.name.clone(),
                 verdict,
                 text,
-            }));
-        }
+            }))
+        });
         Self {
-            changes,
+            changes: changes.into_iter().flatten().collect(),
             leftovers: leftovers.unwrap_or_default(),
         }
     }
@@ -102,6 +108,7 @@ impl Findings {
         topology: &Topology,
         pipeline: &Pipeline,
         leftovers: &[Leftover],
+        large_state: &Mutex<()>,
     ) -> Result<(), NotRead> {
         let kafka = &topology.kafka;
         let client = LookupConsumer::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
@@ -121,21 +128,26 @@ impl Findings {
         let count = |lane| topics.get(&lane).copied().map_or(0, partitions_of);
         let tasks = state_partitions.max(count(Lane::Control));
 
-        let mut states = BTreeMap::new();
+        let mut states = States::default();
         if state_partitions > 0 {
-            match read_states(topology, pipeline) {
+            match States::read(topology, pipeline, large_state) {
                 Ok(read) => states = read,
                 Err(error) => self.not_checked("changes of `source` and `order`", &error),
             }
         }
-        let owner = match group::describe(kafka, pipeline, &pipeline.group, TIMEOUT) {
-            Ok(AssignedTopics::NoMembers) => Owner::Stopped,
-            Ok(AssignedTopics::Known(_) | AssignedTopics::Rebalancing) | Err(_) => Owner::Running,
-        };
+        let partitions = Vec::from_iter(offsets::partitions(tasks.max(1)));
+        let all = Committed::fetch_all(&client.0, pipeline, &partitions, TIMEOUT)?;
+        // Only a change of the ids depends on the owner, and its lookup needs another client.
+        let mut owner = Owner::Running;
+        if all.values().any(|task| comparison.has_other_ids(task))
+            && group::describe(kafka, pipeline, &pipeline.group, TIMEOUT)
+                == Ok(AssignedTopics::NoMembers)
+        {
+            owner = Owner::Stopped;
+        }
         let mut has_positions = false;
-        for partition in (0..).take(tasks.max(1)).map(Partition) {
-            let committed = Committed::fetch(&client.0, pipeline, partition, TIMEOUT)?;
-            let state = self.usable_state(states.remove(&partition), pipeline);
+        for (partition, committed) in all {
+            let state = self.usable_state(states.tasks.remove(&partition), pipeline);
             has_positions |= !committed.stood.is_empty() || !state.positions.is_empty();
             if let Err(NotRead::Unusable(text)) =
                 comparison.check_cluster(&client.0, &topics, &committed, &state)
@@ -150,6 +162,7 @@ impl Findings {
                 self.add_failure(error);
             }
         }
+        drop(states);
         if pipeline.policy.jobs.is_some() && (1..count(Lane::Source)).contains(&tasks) {
             self.warn(
                 "the source has grown, and the new tasks get their share of `max-open` at once; it is \
@@ -313,19 +326,33 @@ impl Findings {
     }
 }
 
-fn read_states(
-    topology: &Topology,
-    pipeline: &Pipeline,
-) -> Result<BTreeMap<Partition, Entries>, OpsError> {
-    // No hash leaves this process.
-    let order = (KeyHasher::new(0), pipeline.policy.order.clone());
-    let mut states = BTreeMap::new();
-    StateLog::open(&topology.kafka, pipeline)?.read(|record| {
-        let entries = states.entry(record.partition);
-        let entries = entries.or_insert_with(|| Entries::new(&order));
-        entries.take(record.offset, record.key, record.value, record.headers);
-    })?;
-    Ok(states)
+/// The stored state of a pipeline's tasks.
+#[derive(Default)]
+struct States<'a> {
+    tasks: BTreeMap<Partition, Entries>,
+    /// Keeps other large states out of memory.
+    _turn: Option<MutexGuard<'a, ()>>,
+}
+
+impl<'a> States<'a> {
+    fn read(
+        topology: &Topology,
+        pipeline: &Pipeline,
+        large_state: &'a Mutex<()>,
+    ) -> Result<Self, OpsError> {
+        let log = StateLog::open(&topology.kafka, pipeline)?;
+        let is_large = log.size()? > LARGE_STATE;
+        let turn = is_large.then(|| large_state.lock().unwrap_or_else(PoisonError::into_inner));
+        // No hash leaves this process.
+        let order = (KeyHasher::new(0), pipeline.policy.order.clone());
+        let mut tasks = BTreeMap::new();
+        log.read(|record| {
+            let entries = tasks.entry(record.partition);
+            let entries = entries.or_insert_with(|| Entries::new(&order));
+            entries.take(record.offset, record.key, record.value, record.headers);
+        })?;
+        Ok(Self { tasks, _turn: turn })
+    }
 }
 
 const fn partitions_of(topic: DescribedTopic) -> usize {

@@ -12,6 +12,7 @@ use redrive_kafka::admin::return_topic::Subscription;
 use redrive_kafka::client::cause::{Cause, Layer};
 use redrive_kafka::client::error::AdminError;
 use redrive_kafka::client::security;
+use redrive_kafka::concurrent;
 use redrive_kafka::restore::deployment::Deployment;
 use redrive_topology::model::{Kafka, Pipeline, Protocol, Topology};
 
@@ -56,17 +57,11 @@ pub fn check_cluster<E>(
     let plan = admin::plan(topology).map(|plan| topics::findings(topology, &plan));
     let mut findings = or_failure(Check::Topics, plan);
     findings.extend(topics::changes(&Deployment::compare(topology)));
-    findings.extend(
-        topology
-            .pipelines
-            .iter()
-            .flat_map(|pipeline| own_consumer(kafka, pipeline, now)),
-    );
+    let pipelines = &topology.pipelines;
+    let consumers = concurrent::map(pipelines, |pipeline| own_consumer(kafka, pipeline, now));
+    findings.extend(consumers.concat());
     report(findings)?;
-    for pipeline in &topology.pipelines {
-        report(transaction(&probe, pipeline))?;
-    }
-    Ok(())
+    report(concurrent::map(pipelines, |pipeline| transaction(&probe, pipeline)).concat())
 }
 
 fn or_failure(check: Check, findings: Result<Vec<Finding>, AdminError>) -> Vec<Finding> {

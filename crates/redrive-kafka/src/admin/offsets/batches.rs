@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use rdkafka::error::KafkaResult;
 
-use super::run_concurrently;
+use crate::concurrent;
 
 /// Maximum partitions per call.
 const MAX_BATCH: usize = 2_000;
@@ -16,7 +16,7 @@ const MAX_BATCH: usize = 2_000;
 ///
 /// Leaders with few items share a batch, which saves threads. The batches of one leader use one
 /// thread, because a broker handles the requests of a connection one at a time.
-pub(super) fn request<T: Send, R: Send>(
+pub(super) fn request<T: Sync, R: Send>(
     items: impl Iterator<Item = (i32, T)>,
     call: impl Fn(&[T]) -> KafkaResult<R> + Sync,
 ) -> KafkaResult<Vec<R>> {
@@ -29,11 +29,10 @@ pub(super) fn request<T: Send, R: Send>(
             _ => by_thread.push(items),
         }
     }
-    let responses = run_concurrently(by_thread, |items| {
+    let responses: Vec<Vec<R>> = concurrent::try_map(&by_thread, |items| {
         items.chunks(MAX_BATCH).map(&call).collect()
-    });
-    let responses: KafkaResult<Vec<Vec<R>>> = responses.into_iter().collect();
-    Ok(responses?.into_iter().flatten().collect())
+    })?;
+    Ok(responses.into_iter().flatten().collect())
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
 
-use super::{WITHIN, run_concurrently};
+use super::WITHIN;
 use crate::client::connection::RequestClient;
 use crate::client::raw::configs::{self, ConfigRequest, Resource};
+use crate::concurrent;
 use redrive_core::record::position::{Lane, TopicName};
 use redrive_topology::model::Pipeline;
 
@@ -33,7 +34,8 @@ impl Retention {
 
 /// Fetches the retention of each lane. Omits lanes whose configuration is unavailable.
 pub(super) fn of(client: &RequestClient, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
-    let described = run_concurrently(pipeline.policy.topic_lanes().collect(), |lane| {
+    let lanes = Vec::from_iter(pipeline.policy.topic_lanes());
+    let described = concurrent::map(&lanes, |&lane| {
         Some((lane, of_topic(client, pipeline.topic_of(lane))?))
     });
     described.into_iter().flatten().collect()

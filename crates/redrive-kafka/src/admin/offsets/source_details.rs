@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use super::peek::first_records;
 use super::sources::SourcePartition;
-use super::{OffsetFetcher, Retention, retention, run_concurrently};
+use super::{OffsetFetcher, Retention, retention};
 use crate::client::config::Isolation;
 use crate::client::error::is_refusal;
 use crate::client::stopwatch::MonotonicTimer;
+use crate::concurrent;
 use redrive_core::record::position::{Offset, TopicName};
 use redrive_core::time::Timestamp;
 
@@ -37,9 +38,9 @@ pub struct SourceDetails {
 impl OffsetFetcher {
     /// Sends no request if nothing is wanted.
     pub fn source_details(&self, wanted: &DetailsRequest) -> SourceDetails {
-        let described = run_concurrently(wanted.retention.clone(), |topic| {
-            let retention = retention::of_topic(&self.logs.uncommitted, &topic)?;
-            Some((topic, retention))
+        let described = concurrent::map(&wanted.retention, |topic| {
+            let retention = retention::of_topic(&self.logs.uncommitted, topic)?;
+            Some((topic.clone(), retention))
         });
         let mut details = SourceDetails {
             retention: described.into_iter().flatten().collect(),

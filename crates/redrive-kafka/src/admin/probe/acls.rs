@@ -12,6 +12,7 @@ use crate::admin::{acl, topic_spec};
 use crate::client::error::AdminError;
 use crate::client::offsets::topic_names;
 use crate::client::raw::authorization::{self, Authorized, Resource};
+use crate::concurrent;
 use crate::drained::Drained;
 use crate::operator::group_info::retry_request;
 use redrive_topology::model::Topology;
@@ -51,18 +52,23 @@ impl ClusterProbe<'_> {
         let mut report = AclReport::default();
         let mut copied = Vec::new();
         let pipelines = self.topology.pipelines.iter();
-        for settings in pipelines.filter_map(|pipeline| pipeline.policy.sources.as_ref()) {
+        let lists =
+            Vec::from_iter(pipelines.filter_map(|pipeline| pipeline.policy.sources.as_ref()));
+        if !lists.is_empty() {
             let all = retry_request(|| topic_names(&self.client, REQUEST_TIMEOUT))
                 .map_err(|error| self.unreachable(&error))?;
-            copied.extend(all.into_iter().filter(|topic| settings.matches(topic)));
-            copied.extend(settings.list.names().map(str::to_owned));
+            for settings in lists {
+                copied.extend(all.iter().filter(|topic| settings.matches(topic)).cloned());
+                copied.extend(settings.list.names().map(str::to_owned));
+            }
         }
-        for (resource, operations) in needed(self.topology, &copied) {
+        let needed = Vec::from_iter(needed(self.topology, &copied));
+        let granted = concurrent::try_map(&needed, |(resource, _)| self.authorized(*resource))?;
+        for ((resource, operations), authorized) in needed.into_iter().zip(granted) {
             let name = match resource {
                 Resource::Topic(name) => format!("topic `{name}`"),
                 Resource::Group(name) => format!("group `{name}`"),
             };
-            let authorized = self.authorized(resource)?;
             let Authorized::Operations {
                 read,
                 write,

@@ -13,6 +13,7 @@ use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 
 use super::code;
+use super::response::{check_event, results};
 
 /// A broker's error for one resource of an admin request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,16 +50,21 @@ impl fmt::Display for Refusal {
     }
 }
 
+/// One or more distinct topics.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CreateRequest<'a> {
-    Topic {
-        partitions: usize,
-        /// `None` uses the broker's default.
-        replication: Option<u16>,
-        config: &'a BTreeMap<String, String>,
-    },
-    /// Adds partitions up to this total.
-    Partitions(usize),
+    Topics(&'a [NewTopic<'a>]),
+    /// Adds partitions to each topic, up to its total.
+    Partitions(&'a [(&'a str, usize)]),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NewTopic<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) partitions: usize,
+    /// `None` uses the broker's default.
+    pub(crate) replication: Option<u16>,
+    pub(crate) config: &'a BTreeMap<String, String>,
 }
 
 /// Whether the brokers only validate a request, without applying it.
@@ -68,21 +74,34 @@ pub(crate) enum ValidateOnly {
     No,
 }
 
-/// Sends a request and waits for the response. The outer error means that no broker responded.
+/// Sends a request, and returns the response for each topic in order. The outer error means that no
+/// broker responded. If the client rejects the numbers of one topic, all get that refusal.
 pub(crate) fn request<C: ClientContext>(
     client: &Client<C>,
-    topic: &str,
     request: CreateRequest<'_>,
     trial: ValidateOnly,
     within: Duration,
-) -> KafkaResult<Result<(), Refusal>> {
-    let topic = CString::new(topic)?;
-    let mut settings = Vec::new();
-    if let CreateRequest::Topic { config, .. } = request {
-        for (name, value) in config {
-            settings.push((CString::new(name.as_str())?, CString::new(value.as_str())?));
+) -> KafkaResult<Vec<Result<(), Refusal>>> {
+    let mut names = Vec::new();
+    let mut configs = Vec::new();
+    match request {
+        CreateRequest::Topics(topics) => {
+            for topic in topics {
+                names.push(CString::new(topic.name)?);
+                let mut settings = Vec::new();
+                for (name, value) in topic.config {
+                    settings.push((CString::new(name.as_str())?, CString::new(value.as_str())?));
+                }
+                configs.push(settings);
+            }
+        }
+        CreateRequest::Partitions(totals) => {
+            for (name, _) in totals {
+                names.push(CString::new(*name)?);
+            }
         }
     }
+    let count = names.len();
     let client = client.native_ptr();
     let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
     let mut problem: [c_char; 256] = [0; 256];
@@ -101,46 +120,52 @@ pub(crate) fn request<C: ClientContext>(
         let _ =
             c::rd_kafka_AdminOptions_set_validate_only(options, validate_only, ptr::null_mut(), 0);
         let is_sent = match request {
-            CreateRequest::Topic {
-                partitions,
-                replication,
-                ..
-            } => {
-                let mut new = c::rd_kafka_NewTopic_new(
-                    topic.as_ptr(),
-                    c_int::try_from(partitions).unwrap_or(c_int::MAX),
-                    replication.map_or(-1, c_int::from),
-                    problem,
-                    problem_size,
-                );
-                if !new.is_null() {
-                    for (name, value) in &settings {
+            CreateRequest::Topics(topics) => {
+                let mut all = Vec::new();
+                for ((topic, name), settings) in topics.iter().zip(&names).zip(&configs) {
+                    let new = c::rd_kafka_NewTopic_new(
+                        name.as_ptr(),
+                        c_int::try_from(topic.partitions).unwrap_or(c_int::MAX),
+                        topic.replication.map_or(-1, c_int::from),
+                        problem,
+                        problem_size,
+                    );
+                    if new.is_null() {
+                        break;
+                    }
+                    for (name, value) in settings {
                         // Fails only for a null name.
                         let _ = c::rd_kafka_NewTopic_set_config(new, name.as_ptr(), value.as_ptr());
                     }
-                    c::rd_kafka_CreateTopics(client, &raw mut new, 1, options, queue);
-                    c::rd_kafka_NewTopic_destroy(new);
+                    all.push(new);
                 }
-                !new.is_null()
+                if all.len() == count {
+                    c::rd_kafka_CreateTopics(client, all.as_mut_ptr(), count, options, queue);
+                }
+                c::rd_kafka_NewTopic_destroy_array(all.as_mut_ptr(), all.len());
+                all.len() == count
             }
-            CreateRequest::Partitions(total) => {
-                let mut new =
-                    c::rd_kafka_NewPartitions_new(topic.as_ptr(), total, problem, problem_size);
-                if !new.is_null() {
-                    c::rd_kafka_CreatePartitions(client, &raw mut new, 1, options, queue);
-                    c::rd_kafka_NewPartitions_destroy(new);
+            CreateRequest::Partitions(totals) => {
+                let new = |(name, &(_, total)): (&CString, &(&str, usize))| {
+                    c::rd_kafka_NewPartitions_new(name.as_ptr(), total, problem, problem_size)
+                };
+                let mut all = Vec::from_iter(names.iter().zip(totals).map(new));
+                all.retain(|new| !new.is_null());
+                if all.len() == count {
+                    c::rd_kafka_CreatePartitions(client, all.as_mut_ptr(), count, options, queue);
                 }
-                !new.is_null()
+                c::rd_kafka_NewPartitions_destroy_array(all.as_mut_ptr(), all.len());
+                all.len() == count
             }
         };
         let result = if is_sent {
             let event = c::rd_kafka_queue_poll(queue, millis.saturating_add(500));
-            let result = response(event);
+            let result = responses(event, count);
             c::rd_kafka_event_destroy(event);
             result
         } else {
             let code = RDKafkaErrorCode::InvalidArgument;
-            Ok(Err(Refusal::new(code, problem)))
+            Ok(vec![Err(Refusal::new(code, problem)); count])
         };
         c::rd_kafka_AdminOptions_destroy(options);
         c::rd_kafka_queue_destroy(queue);
@@ -151,12 +176,13 @@ pub(crate) fn request<C: ClientContext>(
 /// # Safety
 ///
 /// The event must be null, or the live result of a [`CreateRequest`].
-unsafe fn response(
+unsafe fn responses(
     event: *mut c::rd_kafka_event_t,
-) -> Result<Result<(), Refusal>, RDKafkaErrorCode> {
+    requested: usize,
+) -> Result<Vec<Result<(), Refusal>>, RDKafkaErrorCode> {
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
-        super::response::check_event(event)?;
+        check_event(event)?;
         let created = c::rd_kafka_event_CreateTopics_result(event);
         let mut count = 0;
         let topics = if created.is_null() {
@@ -165,14 +191,15 @@ unsafe fn response(
         } else {
             c::rd_kafka_CreateTopics_result_topics(created, &raw mut count)
         };
-        if count == 0 {
-            return Err(RDKafkaErrorCode::BadMessage);
-        }
-        let error = code::of_topic(*topics).known();
-        if error == RDKafkaErrorCode::NoError {
-            return Ok(Ok(()));
-        }
-        let message = c::rd_kafka_topic_result_error_string(*topics);
-        Ok(Err(Refusal::new(error, message)))
+        let response = |topic: &*const _| {
+            let error = code::of_topic(*topic).known();
+            if error == RDKafkaErrorCode::NoError {
+                return Ok(());
+            }
+            let message = c::rd_kafka_topic_result_error_string(*topic);
+            Err(Refusal::new(error, message))
+        };
+        let topics = results(topics, count, requested)?;
+        Ok(topics.iter().map(response).collect())
     }
 }

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::client::config::Isolation;
 use crate::client::error::OpsError;
+use crate::concurrent;
 use crate::reader::range_reader::RangeReader;
 use crate::transaction::stored_topology::stores;
 use redrive_core::config::sources::{CANARY, app_of_internal};
@@ -73,20 +74,19 @@ pub(super) fn find(topology: &Topology) -> Result<Vec<Leftover>, OpsError> {
     };
     let reader =
         |pipeline: &Pipeline| RangeReader::open(&topology.kafka, pipeline, Isolation::Uncommitted);
-    let mut leftovers = among(topology, &reader(any)?.topic_names()?);
-    for leftover in &mut leftovers {
+    let leftovers = among(topology, &reader(any)?.topic_names()?);
+    concurrent::try_map(&leftovers, |leftover| {
         let mut removed = any.clone();
         removed.group.clone_from(&leftover.group);
         let reader = reader(&removed)?;
-        let mut topics = std::mem::take(&mut leftover.topics);
-        for LeftoverTopic { topic, records } in &mut topics {
+        let mut counted = leftover.clone();
+        for LeftoverTopic { topic, records } in &mut counted.topics {
             if !matches!(leftover.role_of(topic), Some("control" | "state" | "cases")) {
                 *records = Some(unread(&reader, &TopicName::new(topic))?);
             }
         }
-        leftover.topics = topics;
-    }
-    Ok(leftovers)
+        Ok(counted)
+    })
 }
 
 /// A pipeline is recognised by the default name of its control topic, or those of two other topics. The

@@ -10,6 +10,7 @@ use super::{ChangeVerdict, Deployment, Leftover, leftovers, source_list};
 use crate::admin::VerifyError;
 use crate::client::config::Isolation;
 use crate::client::error::AdminError;
+use crate::concurrent;
 use crate::reader::range_reader::RangeReader;
 use crate::restore::entries::NotRead;
 use crate::restore::other_group::OtherGroup;
@@ -22,11 +23,10 @@ use redrive_topology::model::{Kafka, Pipeline, Topology};
 pub fn check(topology: &Topology, topics: &BTreeSet<String>) -> Result<(), VerifyError> {
     let kafka = &topology.kafka;
     let leftovers = leftovers::among(topology, topics);
-    let mut states = None;
-    let mut list = String::new();
-    for pipeline in &topology.pipelines {
+    let refusals = concurrent::try_map(&topology.pipelines, |pipeline| {
         let name = &pipeline.name;
-        match check_predecessors(kafka, pipeline, &leftovers, &mut states) {
+        let mut list = String::new();
+        match check_predecessors(kafka, pipeline, &leftovers) {
             Ok(()) => {}
             Err(NotRead::Unusable(text)) => list += &line(name, &text),
             Err(NotRead::Yet(cause)) => return Err(undecided(name, &cause)),
@@ -37,7 +37,9 @@ pub fn check(topology: &Topology, topics: &BTreeSet<String>) -> Result<(), Verif
         if let Err(NotRead::Unusable(text)) = source_list::check(kafka, pipeline) {
             list += &line(name, &text);
         }
-    }
+        Ok(list)
+    })?;
+    let list = refusals.concat();
     if list.is_empty() {
         return Ok(());
     }
@@ -70,15 +72,13 @@ pub fn explain(topology: &Topology, error: VerifyError) -> VerifyError {
     VerifyError::Changed { list }
 }
 
-/// `states` is a reader that all pipelines share. It is opened at its first use.
 fn check_predecessors(
     kafka: &Kafka,
     pipeline: &Pipeline,
     leftovers: &[Leftover],
-    states: &mut Option<RangeReader>,
 ) -> Result<(), NotRead> {
     let mut candidates = predecessor::candidates(pipeline, leftovers);
-    if !candidates.is_empty() && has_position(kafka, pipeline, states)? {
+    if !candidates.is_empty() && has_position(kafka, pipeline)? {
         candidates.retain(|old| old.pipeline == pipeline.name);
     }
     for old in candidates {
@@ -89,18 +89,10 @@ fn check_predecessors(
     Ok(())
 }
 
-fn has_position(
-    kafka: &Kafka,
-    pipeline: &Pipeline,
-    states: &mut Option<RangeReader>,
-) -> Result<bool, NotRead> {
-    if states.is_none() {
-        *states = RangeReader::open(kafka, pipeline, Isolation::Uncommitted).ok();
-    }
-    // Every task writes its state as it starts, so this usually spares a client for the group.
-    let state = states
-        .as_ref()
-        .and_then(|reader| reader.ranges_of(&pipeline.state.name, &[Partition(0)]).ok());
+fn has_position(kafka: &Kafka, pipeline: &Pipeline) -> Result<bool, NotRead> {
+    // Every task writes its state as it starts, so this usually spares listing all topics.
+    let state = RangeReader::open(kafka, pipeline, Isolation::Uncommitted)
+        .and_then(|reader| reader.ranges_of(&pipeline.state.name, &[Partition(0)]));
     if state.iter().flatten().any(|log| log.from < log.to) {
         return Ok(true);
     }
