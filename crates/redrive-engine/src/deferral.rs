@@ -23,8 +23,7 @@ use redrive_core::record::position::{Offset, TopicName};
 use redrive_core::state::Pause;
 use redrive_core::state::compact::CompactMap;
 use redrive_core::state::deferred::{
-    BackloggedTopics, DeferredLoad, DeferredRecords, KeyDigest, LoadFrom, RestoredDeferrals,
-    Section,
+    BackloggedTopics, DeferredRecords, KeyDigest, RestoredDeferrals, Section,
 };
 use redrive_core::state::guard::KeyHash;
 use redrive_core::time::{Monotonic, Timestamp};
@@ -41,13 +40,17 @@ use crate::delivery::{Disposition, ReadFrom};
 use crate::memory::MemoryBudget;
 
 pub(crate) use changes::DeferralChanges;
+pub(crate) use heads::Obstacle;
+pub(crate) use load::LoadBudget;
 pub(crate) use lookup::Found;
 pub(crate) use reasons::count_waiting;
 
 mod backlog;
 mod changes;
+mod heads;
 mod journal;
 mod key_index;
+mod load;
 mod lookup;
 mod other_keys;
 mod postponed;
@@ -88,8 +91,12 @@ pub(crate) struct Deferral {
     lookups: Lookups,
     /// The first records of keys that cannot take more parked records. They are not picked.
     parked: CompactMap<(KeyHash, Offset), ()>,
-    /// The first records of keys that have an owner, whose memory went to other keys. They are not picked.
-    displaced: BTreeMap<Offset, KeyHash>,
+    /// The first records of keys that have an owner. One whose memory went to other keys is not picked.
+    awaiting_owner: BTreeSet<(KeyHash, Offset)>,
+    /// Loaded records that are examined again when all backlogs are checked, as after each commit.
+    awaiting_commit: BTreeSet<Offset>,
+    /// The settled records of the source lane that precede a deferred record of their key.
+    uncommitted: KeyIndex,
     /// The first records of keys that another task has. They are not picked before the next restore.
     awaiting_turn: BTreeSet<Offset>,
     pub(crate) postponed: Postponed,
@@ -116,24 +123,6 @@ enum Stage {
     Lost,
     /// An operator has cancelled it, which is not committed.
     Withdrawn,
-}
-
-/// How much may be loaded at a time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LoadBudget {
-    /// For one tenant.
-    pub(crate) records: usize,
-    /// The offsets that those records may span.
-    pub(crate) span: u64,
-    /// For all tenants together. Loads may exceed it slightly.
-    pub(crate) bytes: usize,
-}
-
-impl LoadBudget {
-    /// The end of a tenant's part of a load that includes this offset.
-    const fn end_from(self, offset: Offset) -> Offset {
-        Offset(offset.0.saturating_add_unsigned(self.span))
-    }
 }
 
 /// A deferred record that was read and decoded again.
@@ -369,6 +358,11 @@ impl Deferral {
         &mut self,
         limits: &DeferralLimits,
     ) -> BTreeMap<Tenant, bool> {
+        if self.rotation.is_due() {
+            for position in std::mem::take(&mut self.awaiting_commit) {
+                self.wake(position);
+            }
+        }
         let can_load = !self.is_loading;
         self.rotation.take(&self.backlogs, limits.tenants, can_load)
     }
@@ -385,7 +379,8 @@ impl Deferral {
     /// Whether it is idle, and not only between the turns of its backlogs or of their keys.
     pub(crate) fn has_nothing_to_admit(&self) -> bool {
         self.is_idle()
-            && self.displaced.is_empty()
+            && self.awaiting_owner.is_empty()
+            && self.awaiting_commit.is_empty()
             && self.rotation.has_checked_all(self.backlogs.len())
     }
 
@@ -408,158 +403,6 @@ impl Deferral {
             .sum()
     }
 
-    /// Picks records below `end` for the next load.
-    pub(crate) fn pick(
-        &mut self,
-        tenant: &Tenant,
-        budget: LoadBudget,
-        mut end: Offset,
-        offsets: &mut Vec<Offset>,
-    ) {
-        let max_bytes = self.share_of(budget.bytes);
-        let wanted = self.wanted(budget);
-        let has_room = |backlog: &&mut Backlog| {
-            backlog.loaded.len() <= wanted / 2 && backlog.loaded_bytes <= max_bytes
-        };
-        let Some(backlog) = self.backlogs.get_mut(tenant).filter(has_room) else {
-            return;
-        };
-        backlog
-            .to_revisit
-            .extend(std::mem::take(&mut backlog.passed_over));
-        let start = offsets.len();
-        let most = start + wanted - backlog.loaded.len();
-        while offsets.len() < most
-            && let Some(offset) = self.next_unpicked(tenant, end)
-        {
-            if !self.picked.contains_key(&offset) && self.may_be_picked(offset) {
-                end = end.min(budget.end_from(offset));
-                self.request(offset);
-                offsets.push(offset);
-            }
-        }
-    }
-
-    /// Returns the first load for these picked records. Bodies go first.
-    pub(crate) fn start_load(&mut self, picked: Vec<Offset>) -> Option<(LoadFrom, Vec<Offset>)> {
-        (self.loading_bodies, self.next_load) = picked
-            .into_iter()
-            .partition(|offset| self.body(*offset).is_some());
-        let bodies = self
-            .loading_bodies
-            .iter()
-            .filter_map(|offset| self.body(*offset));
-        let offsets: BTreeSet<_> = bodies.collect();
-        if offsets.is_empty() {
-            return self.start_next_load();
-        }
-        self.is_loading = true;
-        Some((LoadFrom::State, offsets.into_iter().collect()))
-    }
-
-    /// Returns the load that follows the one that has ended, if there is one.
-    pub(crate) fn start_next_load(&mut self) -> Option<(LoadFrom, Vec<Offset>)> {
-        let mut offsets = std::mem::take(&mut self.next_load);
-        offsets.retain(|offset| self.is_requested(*offset));
-        offsets.sort_unstable();
-        self.is_loading = !offsets.is_empty();
-        self.is_loading.then_some((LoadFrom::Source, offsets))
-    }
-
-    /// Ends a load, after its records were added. Returns the offset of a body that is not where this
-    /// owner has it. Only a restore can tell whether that is lost.
-    pub(crate) fn end_load(&mut self, load: &DeferredLoad) -> Option<Offset> {
-        self.is_loading = false;
-        self.mark_all_for_check();
-        if self.end_lookup(load) {
-            return None;
-        }
-        if load.from == LoadFrom::State {
-            for position in std::mem::take(&mut self.loading_bodies) {
-                if !self.is_requested(position) {
-                    continue;
-                }
-                match self.body(position) {
-                    Some(at) if load.offsets.binary_search(&at).is_err() => return Some(at),
-                    Some(_) => self.unpick(position),
-                    None => {}
-                }
-            }
-            return None;
-        }
-        // An operator may have cancelled some of them during the load.
-        let [unreached, compacted] = [&load.offsets, &load.compacted].map(|offsets| {
-            let offsets = offsets.iter().copied();
-            Vec::from_iter(offsets.filter(|offset| self.is_waiting_in_source(*offset)))
-        });
-        for offset in unreached {
-            self.unpick(offset);
-        }
-        for offset in &compacted {
-            self.picked.insert(*offset, Stage::Admitted);
-            // The next record of its key must now wait for the one before it.
-            if let Some(key) = self.stored.get(*offset).and_then(|record| record.key) {
-                self.keys.remove(key, *offset);
-                self.check_successor(key, *offset);
-            }
-        }
-        self.unwritten.remove(&compacted, &[]);
-        None
-    }
-
-    /// Keeps a record unless its tenant has used up its share of `max_bytes`.
-    pub(crate) fn add_loaded(
-        &mut self,
-        offset: Offset,
-        record: Loaded,
-        max_bytes: usize,
-    ) -> Option<()> {
-        let max_bytes = self.share_of(max_bytes);
-        // It may have been given up for an earlier record of its key.
-        let stage = self.picked.get_mut(&offset);
-        let stage = stage.filter(|stage| **stage == Stage::Requested)?;
-        let tenant = self.stored.get(offset)?.tenant;
-        let backlog = self.backlogs.get_mut(tenant)?;
-        if backlog.loaded_bytes > max_bytes {
-            self.unpick(offset);
-            return None;
-        }
-        *stage = Stage::Loaded;
-        self.rotation.on_loaded(tenant);
-        backlog.loaded_bytes += record.envelope.weight();
-        backlog.loaded.insert(offset, record);
-        self.mark_if_next(offset)
-    }
-
-    /// A record of the pending load cannot be decoded yet.
-    pub(crate) fn await_schema(&mut self, position: Offset, now: Monotonic) {
-        if self.is_looking_up() {
-            return self.add_found(position, Found::Undecoded);
-        }
-        if self.is_requested(position) {
-            self.unpick(position);
-        }
-        if let Some(record) = self.stored.get(position)
-            && let Some(backlog) = self.backlogs.get_mut(record.tenant)
-        {
-            backlog.lacked_schema_at = Some(now);
-        }
-    }
-
-    /// A record of the pending load follows one in another task.
-    pub(crate) fn await_turn(&mut self, offset: Offset) {
-        if self.is_requested(offset) {
-            self.unpick(offset);
-            self.awaiting_turn.insert(offset);
-        }
-    }
-
-    pub(crate) fn may_load(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.backlogs
-            .get(tenant)
-            .is_none_or(|backlog| !backlog.has_lacked_schema(SCHEMA_INTERVAL, now))
-    }
-
     pub(crate) fn has_loaded(&self, tenant: &Tenant) -> bool {
         self.backlogs
             .get(tenant)
@@ -573,117 +416,6 @@ impl Deferral {
             backlog.to_revisit.first().is_some_and(is_front)
                 && !backlog.loaded.keys().next().is_some_and(is_front)
         })
-    }
-
-    /// The first loaded record of a tenant that is next for its key and `is_ready`.
-    pub(crate) fn next_loaded(
-        &self,
-        tenant: &Tenant,
-        is_ready: impl Fn(Offset, &Envelope) -> bool,
-    ) -> Option<Offset> {
-        let Backlog {
-            next_per_key,
-            loaded,
-            ..
-        } = self.backlogs.get(tenant)?;
-        let is_ready = |at: &Offset| {
-            loaded
-                .get(at)
-                .is_some_and(|loaded| is_ready(*at, &loaded.envelope))
-        };
-        next_per_key
-            .iter()
-            .find(|offset| is_ready(offset) && self.is_next(**offset))
-            .copied()
-    }
-
-    pub(crate) fn admit(&mut self, offset: Offset) -> Option<Loaded> {
-        let record = self.take_loaded(offset)?;
-        self.picked.insert(offset, Stage::Admitted);
-        if let Some(next) = self.successor(offset) {
-            self.mark_if_next(next);
-            // It may be another tenant's, or need another load, as a tombstone does. If it waited for
-            // this one's commit, such a key would advance by one record for each transaction.
-            if !self.picked.contains_key(&next) {
-                self.revisit(next);
-                if let Some(successor) = self.stored.get(next) {
-                    self.rotation.mark(successor.tenant.clone());
-                }
-            }
-        }
-        Some(record)
-    }
-
-    /// Frees the loaded records of the keys for which `parked_key` returns a hash, so that they leave
-    /// the room to other keys. They are picked again after [`Self::unpark`].
-    pub(crate) fn park(
-        &mut self,
-        tenant: &Tenant,
-        parked_key: impl Fn(&Envelope) -> Option<KeyHash>,
-    ) -> Option<()> {
-        let backlog = self.backlogs.get(tenant)?;
-        let key = |at: &Offset| Some((*at, parked_key(&backlog.loaded.get(at)?.envelope)?));
-        let sources = Section::Source.start()..Section::Back.start();
-        let heads: Vec<_> = backlog
-            .next_per_key
-            .range(sources)
-            .filter_map(key)
-            .collect();
-        for (offset, key) in heads {
-            self.unpick(offset);
-            self.backlogs.get_mut(tenant)?.to_revisit.remove(&offset);
-            self.parked.insert(&(key, offset), &());
-        }
-        Some(())
-    }
-
-    /// Checks only the `candidates`, if there is such a list. At a worker's limit, every blocked key
-    /// can be parked.
-    pub(crate) fn unpark(
-        &mut self,
-        candidates: Option<Vec<KeyHash>>,
-        is_parked: impl Fn(KeyHash) -> bool,
-    ) {
-        if self.parked.is_empty() {
-            return;
-        }
-        let mut free: Vec<(KeyHash, Offset)> = Vec::new();
-        if let Some(keys) = candidates {
-            for key in keys.into_iter().filter(|key| !is_parked(*key)) {
-                let onwards = self.parked.iter_from(&(key, Offset(0)));
-                free.extend(onwards.map(|(at, ())| at).take_while(|(of, _)| *of == key));
-            }
-        } else {
-            free.extend(self.parked.keys().filter(|(key, _)| !is_parked(*key)));
-        }
-        for at in free {
-            if self.parked.remove(&at).is_some() {
-                self.revisit(at.1);
-            }
-        }
-    }
-
-    /// The memory that grows with the blocked keys, and is not part of [`Self::bytes`].
-    pub(crate) const fn parked_bytes(&self) -> usize {
-        self.parked.bytes()
-    }
-
-    /// Frees the loaded records of a tenant. They are picked again later.
-    pub(crate) fn unload(&mut self, tenant: &Tenant) {
-        let first = |backlog: &Backlog| backlog.loaded.keys().next().copied();
-        while let Some(offset) = self.backlogs.get(tenant).and_then(first) {
-            self.unpick(offset);
-        }
-    }
-
-    fn share_of(&self, bytes: usize) -> usize {
-        bytes / self.rotation.sharing(self.backlogs.len())
-    }
-
-    /// How many records of one tenant a budget has room for.
-    fn wanted(&self, budget: LoadBudget) -> usize {
-        let fitting = 1 + self.share_of(budget.bytes) / DeferredLoad::RECORD_OVERHEAD;
-        budget.records.min(fitting)
     }
 
     fn body(&self, position: Offset) -> Option<Offset> {
@@ -725,25 +457,10 @@ impl Deferral {
         self.mark_if_next(next);
     }
 
-    fn is_next(&self, offset: Offset) -> bool {
-        self.predecessor(offset)
-            .is_none_or(|predecessor| self.is_admitted(predecessor))
-    }
-
-    /// Must be called when a record is loaded, and when its predecessor is admitted or removed.
-    fn mark_if_next(&mut self, offset: Offset) -> Option<()> {
-        let is_head = self.picked.get(&offset) == Some(&Stage::Loaded) && self.is_next(offset);
-        let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
-        if is_head {
-            backlog.next_per_key.insert(offset);
-        }
-        Some(())
-    }
-
     fn take_loaded(&mut self, offset: Offset) -> Option<Loaded> {
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
         let record = backlog.loaded.remove(&offset)?;
-        backlog.next_per_key.remove(&offset);
+        backlog.heads.remove(&offset);
         backlog.loaded_bytes -= record.envelope.weight();
         Some(record)
     }
@@ -762,57 +479,12 @@ impl Deferral {
         }
     }
 
-    /// Takes the lowest offset of a tenant below `end` that may not be picked yet.
-    fn next_unpicked(&mut self, tenant: &Tenant, end: Offset) -> Option<Offset> {
-        let backlog = self.backlogs.get_mut(tenant)?;
-        if let Some(first) = backlog.to_revisit.first() {
-            return (*first < end).then(|| backlog.to_revisit.pop_first())?;
-        }
-        if backlog.cursor > backlog.last {
-            return None;
-        }
-        let next = self.stored.next_of(tenant, backlog.cursor);
-        backlog.cursor = next.unwrap_or(backlog.last.next());
-        let next = next.filter(|next| *next < end)?;
-        backlog.cursor = next.next();
-        Some(next)
-    }
-
-    /// A record is loaded with or after the previous one of its key. If that is another tenant's, it
-    /// must be admitted first, since it may wait for a long time.
-    fn may_be_picked(&self, offset: Offset) -> bool {
-        self.stored.get(offset).is_some()
-            && !self.postponed.contains(offset)
-            && !self.awaiting_turn.contains(&offset)
-            && self.predecessor(offset).is_none_or(|before| {
-                let is_ahead = match self.picked.get(&before) {
-                    // A load can end early, so the earlier record must come first in the same one.
-                    Some(Stage::Requested) => match (self.body(before), self.body(offset)) {
-                        (Some(earlier), Some(later)) => earlier < later,
-                        (earlier, later) => earlier == later,
-                    },
-                    Some(Stage::Loaded) => true,
-                    Some(Stage::Admitted) => return true,
-                    Some(Stage::DeferredAgain | Stage::Lost | Stage::Withdrawn) | None => false,
-                };
-                is_ahead && self.have_same_tenant(before, offset)
-            })
-    }
-
     fn predecessor(&self, offset: Offset) -> Option<Offset> {
         self.keys.before(self.stored.get(offset)?.key?, offset)
     }
 
     fn successor(&self, offset: Offset) -> Option<Offset> {
         self.keys.after(self.stored.get(offset)?.key?, offset)
-    }
-
-    /// Picks a record, which lets the next one of its key be picked.
-    fn request(&mut self, offset: Offset) {
-        self.picked.insert(offset, Stage::Requested);
-        if let Some(next) = self.successor(offset) {
-            self.revisit(next);
-        }
     }
 
     /// Makes sure that a stored record is considered by a later [`Self::pick`].
@@ -830,31 +502,5 @@ impl Deferral {
             backlog.passed_over.remove(&offset);
             backlog.to_revisit.insert(offset);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use redrive_core::state::guard::KeyHasher;
-
-    use super::*;
-
-    #[test]
-    fn a_commit_at_the_limit_checks_only_the_parked_keys_that_have_changed() {
-        let key = |number: i64| KeyHasher::new(1).hash(&number.to_be_bytes());
-        let mut deferral = Deferral::default();
-        for number in 0..100 {
-            deferral.parked.insert(&(key(number), Offset(number)), &());
-        }
-        let checks = Cell::new(0);
-        deferral.unpark(Some(vec![key(3), key(4)]), |checked| {
-            checks.set(checks.get() + 1);
-            checked == key(4)
-        });
-        assert_eq!((checks.get(), deferral.parked.len()), (2, 99));
-        deferral.unpark(None, |checked| checked == key(4));
-        assert_eq!(deferral.parked.len(), 1);
     }
 }

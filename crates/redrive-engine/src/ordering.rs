@@ -315,6 +315,9 @@ fn start_next_for_key(
         }
     }
     task.order.active_keys.remove(&key);
+    if task.deferral.wake_key(key) {
+        cx.outbox.mark_dirty(task.partition);
+    }
     if let Some(store) = task.order.store.as_deref_mut()
         && store.mode.holds()
     {
@@ -354,6 +357,12 @@ fn settle(
             task.dispatch
                 .mark_held_in_doubt(input::offset(&pending.envelope));
         }
+    }
+    if id.lane == Lane::Source
+        && task.deferral.has_keys()
+        && let Some(key) = digest(&pending.envelope, &cx.policy.order)
+    {
+        task.deferral.on_source_settled(key, id.offset);
     }
     invariant::check_attempts(id, &pending.envelope, &fate, cx);
     // Stopping the calls would not prevent the guard's dead letters.

@@ -20,8 +20,8 @@ pub(super) struct Backlog {
     pub(super) passed_over: BTreeSet<Offset>,
     pub(super) loaded: BTreeMap<Offset, Loaded>,
     pub(super) loaded_bytes: usize,
-    /// Includes all loaded records that are next for their keys.
-    pub(super) next_per_key: BTreeSet<Offset>,
+    /// Includes all loaded records that are next for their keys, unless they are set aside.
+    pub(super) heads: BTreeSet<Offset>,
     /// When one of its records was last loaded without its schema.
     pub(super) lacked_schema_at: Option<Monotonic>,
 }
@@ -35,7 +35,7 @@ impl Backlog {
             passed_over: BTreeSet::new(),
             loaded: BTreeMap::new(),
             loaded_bytes: 0,
-            next_per_key: BTreeSet::new(),
+            heads: BTreeSet::new(),
             lacked_schema_at: None,
         }
     }

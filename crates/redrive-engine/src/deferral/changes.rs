@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::Offset;
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::{
-    Body, Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, paused_entry,
+    Body, Chunk, ChunkId, Deferred, DeferredSummary, KeyDigest, SourceId, body_key, paused_entry,
 };
 use redrive_core::time::Timestamp;
 
@@ -65,6 +65,8 @@ pub(crate) struct DeferralChanges {
     /// The records that are deferred, for the first time or again.
     added: Vec<Offset>,
     removed: Vec<Offset>,
+    /// The source records that deferred ones may wait for.
+    awaited: Vec<(KeyDigest, Offset)>,
     unwritten: Unwritten,
     summary: Option<DeferredSummary>,
     has_entries: bool,
@@ -111,6 +113,12 @@ impl Deferral {
         let chunks = &mut changes.chunks;
         chunks.extend(self.unwritten.obsolete.iter().map(|id| (*id, stored(id))));
         for settled in taken {
+            if !self.uncommitted.is_empty()
+                && settled.id.lane == Lane::Source
+                && let Some(key) = digest(&settled.envelope, order)
+            {
+                changes.awaited.push((key, settled.id.offset));
+            }
             let position = settled
                 .fate
                 .deferred_at(settled.read_from, &settled.envelope);
@@ -193,6 +201,9 @@ impl Deferral {
         left.obsolete.clear();
         left.obsolete_bodies.clear();
         self.journals.on_committed(&changes.writes);
+        for (key, offset) in &changes.awaited {
+            self.uncommitted.remove(*key, *offset);
+        }
 
         let mut gaps = Vec::new();
         let mut reduced = BTreeSet::new();

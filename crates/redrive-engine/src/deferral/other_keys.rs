@@ -40,18 +40,6 @@ impl Deferral {
         }
     }
 
-    /// Lets the displaced records be picked again, if their keys are free.
-    pub(crate) fn recall_displaced(&mut self, is_owned: impl Fn(KeyHash) -> bool) {
-        if self.displaced.is_empty() {
-            return;
-        }
-        let free = self.displaced.extract_if(.., |_, key| !is_owned(*key));
-        for (offset, _) in Vec::from_iter(free) {
-            self.revisit(offset);
-            self.mark_all_for_check();
-        }
-    }
-
     fn find_other_keys(
         &mut self,
         tenant: &Tenant,
@@ -62,7 +50,7 @@ impl Deferral {
         let mut found = Vec::new();
         for _ in 0..MAX_SEARCHED {
             let Some(offset) = self.next_unpicked(tenant, end) else {
-                break;
+                return found;
             };
             if self.picked.contains_key(&offset) || !self.may_be_picked(offset) {
                 continue;
@@ -74,14 +62,15 @@ impl Deferral {
                 backlog.passed_over.insert(offset);
             }
             if found.len() >= most {
-                break;
+                return found;
             }
         }
+        self.mark_for_check(tenant.clone());
         found
     }
 
     /// Frees loaded records until the rest has at most `max_bytes`, and returns whether it has. Those
-    /// that are next for their keys go last, and are displaced until their keys are free.
+    /// that are next for their keys go last, and are not picked until their keys are free.
     fn make_room(
         &mut self,
         tenant: &Tenant,
@@ -108,7 +97,7 @@ impl Deferral {
             };
             if let Some(key) = key {
                 backlog.to_revisit.remove(&offset);
-                self.displaced.insert(offset, key);
+                self.awaiting_owner.insert((key, offset));
             }
             if backlog.loaded_bytes <= max_bytes {
                 return true;

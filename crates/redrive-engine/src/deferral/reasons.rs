@@ -75,7 +75,7 @@ pub(crate) fn count_waiting(
 /// Whether all its records were considered for a load, and none of the loaded ones has a free key.
 fn awaits_keys(backlog: &Backlog, is_key_owned: impl Fn(&Envelope) -> bool) -> bool {
     let mut next = backlog
-        .next_per_key
+        .heads
         .iter()
         .filter_map(|position| backlog.loaded.get(position));
     backlog.cursor > backlog.last && next.all(|record| is_key_owned(&record.envelope))

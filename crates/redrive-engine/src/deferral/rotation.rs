@@ -45,6 +45,10 @@ impl Rotation {
         self.loaded.remove(tenant);
     }
 
+    pub(super) const fn is_due(&self) -> bool {
+        self.is_due
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         !self.is_due && self.marked.is_empty()
     }

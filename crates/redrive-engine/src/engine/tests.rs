@@ -55,6 +55,7 @@ mod crash_isolation;
 mod decoded;
 mod deliver;
 mod deployment;
+mod drain;
 mod empty_key;
 mod expiry;
 mod filter;

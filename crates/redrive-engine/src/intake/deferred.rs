@@ -17,7 +17,7 @@ use redrive_core::time::Timestamp;
 use super::decode::{self, Admission};
 use super::{Arrival, key_queues, source_limit};
 use crate::context::Context;
-use crate::deferral::{Deferral, END, Found, LoadBudget, Loaded};
+use crate::deferral::{Deferral, END, Found, LoadBudget, Loaded, Obstacle};
 use crate::delivery::{Disposition, ReadFrom, TaskId};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
@@ -45,7 +45,7 @@ pub(super) fn check_source_record(
     let delays_commits = || {
         task.commit_order == CommitOrder::Partition
             && cx.policy.topics_take_turns()
-            && next_ready(task, tenant, |_, _| true, cx).is_some()
+            && deferral.has_head(tenant)
     };
     let queues = || {
         turns.is_out_of_turn(task, tenant, envelope, cx)
@@ -120,8 +120,14 @@ pub(super) fn release(
     if task.is_running() && task.deferral.start_retention_check(cx.now.mono) {
         request_load(task.id(), Some((LoadFrom::Source, Vec::new())), 0, cx);
     }
-    task.deferral
-        .recall_displaced(|key| task.order.has_owner(key));
+    if task.dispatch.awaits_job_slot() && task.deferral.has_keys() {
+        // A deferred record may have the slot for which the owner of its key waits.
+        let waiters = task.dispatch.awaiting_job_slot();
+        let keys: Vec<_> = waiters.filter_map(|id| task.waiting(id)?.key).collect();
+        for key in keys {
+            task.deferral.wake_key(key);
+        }
+    }
     if task.deferral.is_idle() || !task.is_active(Lane::Held) {
         return;
     }
@@ -132,10 +138,7 @@ pub(super) fn release(
         let demand = dispatcher
             .turns
             .demand(&task.deferral, task.partition, &tenant, cx);
-        if cx.policy.order.parks() {
-            let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
-            task.deferral.park(&tenant, key);
-        }
+        let is_any_ready = next_ready(task, &tenant, |_, _, _| true, cx).is_some();
         // The loaded records may wait for the job slot of a stored retry.
         let awaits_retry = !task.has_room_for_slot_waiter(Lane::Held, cx);
         if awaits_retry && task.deferral.lacks_front(&tenant) {
@@ -151,14 +154,14 @@ pub(super) fn release(
             };
             let before = offsets.len();
             task.deferral.pick(&tenant, budget, end, &mut offsets);
-            if offsets.len() == before && next_ready(task, &tenant, |_, _| true, cx).is_none() {
+            if offsets.len() == before && !is_any_ready {
                 let key = |envelope: &Envelope| task.order.owned_key(envelope, &cx.policy.order);
                 task.deferral
                     .pick_other_keys(&tenant, budget, end, key, &mut offsets);
             }
         }
-        // A tenant that has enough records waiting is marked again at its next turn.
-        if demand.to_admit > 0 && task.deferral.has_loaded(&tenant) {
+        // Otherwise it is marked again at its next turn, or when an obstacle ends.
+        if demand.to_admit > 0 && task.deferral.has_head(&tenant) {
             task.deferral.mark_for_check(tenant.clone());
             turns.push((tenant, demand.to_admit));
         }
@@ -325,7 +328,7 @@ fn admit_next(
     let has_room = task.has_room_for_slot_waiter(Lane::Held, cx);
     let can_leave =
         |at| Section::of(at) != Section::Source && !cx.policy.schedule.delays.is_empty();
-    let fits = |at, envelope: &Envelope| {
+    let fits = |task: &Task, at, envelope: &Envelope| {
         has_room || can_leave(at) || task.dispatch.passes_slot_waiters(envelope, tenant)
     };
     let offset = next_ready(task, tenant, fits, cx)?;
@@ -353,43 +356,52 @@ fn admit_next(
     Some(())
 }
 
-/// The first loaded record of a tenant that `fits` and does not wait for its key.
+/// The first loaded record of a tenant that `fits` and has no obstacle. Those that have one are set
+/// aside.
 fn next_ready(
-    task: &Task,
+    task: &mut Task,
     tenant: &Tenant,
-    fits: impl Fn(Offset, &Envelope) -> bool,
+    fits: impl Fn(&Task, Offset, &Envelope) -> bool,
     cx: &Context<'_>,
 ) -> Option<Offset> {
-    let is_ready = |position, envelope: &Envelope| match Section::of(position) {
-        Section::Source => is_next_of_key(task, envelope, cx),
-        Section::Front | Section::Back => can_get_key(task, envelope, cx),
-    };
-    task.deferral.next_loaded(tenant, |at, envelope| {
-        fits(at, envelope) && is_ready(at, envelope)
+    let mut from = Section::Front.start();
+    loop {
+        let (position, envelope) = task.deferral.head_from(tenant, from)?;
+        if let Some(obstacle) = obstacle(task, position, envelope, cx) {
+            task.deferral.set_aside(tenant, position, obstacle);
+        } else if fits(task, position, envelope) {
+            return Some(position);
+        }
+        from = position.next();
+    }
+}
+
+fn obstacle(
+    task: &Task,
+    position: Offset,
+    envelope: &Envelope,
+    cx: &Context<'_>,
+) -> Option<Obstacle> {
+    let is_source_record = Section::of(position) == Section::Source;
+    if is_source_record && let Some(key) = task.order.overfull_key(envelope, cx.policy) {
+        return Some(Obstacle::NoRoomToPark(key));
+    }
+    if let Some(key) = task.order.owned_key(envelope, &cx.policy.order)
+        && !slot_holders::takes_key(task, envelope, key)
+    {
+        return Some(Obstacle::Owner(key));
+    }
+    // Its predecessor may have been deferred again since it became a head.
+    let awaits_commit =
+        !task.deferral.is_next(position) || is_source_record && follows_uncommitted(task, position);
+    awaits_commit.then_some(Obstacle::Commit)
+}
+
+/// Whether a deferred source record, or an earlier record of its key, is uncommitted in the source
+/// lane. A transaction could then take this one and leave the earlier one.
+fn follows_uncommitted(task: &Task, offset: Offset) -> bool {
+    task.lane(Lane::Source).is_none_or(|source| {
+        let is_ready = |earlier| source.window.count_through(earlier) > Some(0);
+        !source.is_committed(offset) || task.deferral.settled_before(offset).any(is_ready)
     })
-}
-
-fn can_get_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
-    let owned = task.order.owned_key(envelope, &cx.policy.order);
-    owned.is_none_or(|key| slot_holders::takes_key(task, envelope, key))
-}
-
-/// Whether the key of a loaded record is free, and no earlier record of it is uncommitted in the
-/// source lane. Otherwise a transaction could take this one and leave the earlier one.
-fn is_next_of_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
-    let order = &cx.policy.order;
-    let offset = input::offset(envelope);
-    let Some(source) = task
-        .lane(Lane::Source)
-        .filter(|source| source.is_committed(offset))
-    else {
-        return false;
-    };
-    let Some(key) = order.key_of(envelope) else {
-        return true;
-    };
-    let mut earlier = source.window.ready_before(offset);
-    can_get_key(task, envelope, cx)
-        && task.order.overfull_key(envelope, cx.policy).is_none()
-        && !earlier.any(|settled| order.key_of(&settled.envelope) == Some(key))
 }

@@ -1,6 +1,8 @@
 //! The keys of a task: which record owns each, and their versions and held records.
 
 use std::collections::VecDeque;
+#[cfg(test)]
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
@@ -45,6 +47,9 @@ pub(crate) struct KeyOrder {
     seed: u64,
     /// `None` if the pipeline keeps no state for its keys.
     pub(crate) store: Option<Box<KeyStore>>,
+    /// The calls of [`Self::key_of`], as a measure of work.
+    #[cfg(test)]
+    pub(crate) lookups: AtomicUsize,
 }
 
 impl KeyOrder {
@@ -54,6 +59,8 @@ impl KeyOrder {
             hasher: KeyHasher::new(seed),
             seed,
             store: None,
+            #[cfg(test)]
+            lookups: AtomicUsize::new(0),
         }
     }
 
@@ -112,6 +119,8 @@ impl KeyOrder {
 
     /// The hash of a record's order key; `None` for a null key.
     pub(crate) fn key_of(&self, envelope: &Envelope, order: &OrderPolicy) -> Option<KeyHash> {
+        #[cfg(test)]
+        self.lookups.fetch_add(1, Ordering::Relaxed);
         let key = order.key_of(envelope)?;
         // The owner of the key may wait for the slot that this poll frees. Where records are parked,
         // the job keeps all others from owning the key.
