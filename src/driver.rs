@@ -1,8 +1,8 @@
 //! Runs the engine and the codec of one pipeline on in-memory topics, in virtual time.
 //!
 //! The driver stands in for Kafka and the clock, and has no rules of its own about ids, classes,
-//! retries or order. Every topic has one partition, every transaction commits, and retention deletes
-//! nothing. A [`Responder`] stands in for the handler.
+//! retries or order. Every topic has one partition, every transaction commits, and only finished retries
+//! are deleted. A [`Responder`] stands in for the handler.
 //!
 //! [`Driver`] runs the records of a scenario. [`attempt`] runs one attempt of a single record.
 

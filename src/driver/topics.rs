@@ -147,9 +147,22 @@ impl Topics {
             for &(lane, next) in &task.offsets {
                 let metadata = task.metadata(lane);
                 self.committed.insert(lane, StoredOffset { next, metadata });
+                if matches!(lane, Lane::Tier(_)) {
+                    self.trim(lane, next);
+                }
             }
         }
         stored
+    }
+
+    /// Deletes the records before `end`, once they are half of the topic. The last one stays, since
+    /// it gives the next offset.
+    fn trim(&mut self, lane: Lane, end: Offset) {
+        let log = self.logs.entry(lane.into()).or_default();
+        let finished = log.partition_point(|record| record.offset < end);
+        if finished > log.len() / 2 {
+            log.drain(..finished.min(log.len() - 1));
+        }
     }
 
     pub(super) fn load_deferred(&self, load: &mut DeferredLoad) {

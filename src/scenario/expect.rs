@@ -120,6 +120,10 @@ impl Expect {
         }
     }
 
+    pub(super) const fn lists_calls(&self) -> bool {
+        matches!(self.calls, Some(Form::Long(_)))
+    }
+
     /// Whether it fails without an output.
     pub(super) fn needs_output(&self) -> bool {
         match &self.outputs {

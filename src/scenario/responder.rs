@@ -60,6 +60,8 @@ pub(super) struct ScriptedResponder<'a> {
     pub(super) crashes: Vec<(usize, Option<Text>)>,
     /// One for each record of each call, without verifications and polls.
     pub(super) requests: Vec<Request>,
+    /// Otherwise, `requests` have no headers, which would take most of a long scenario's memory.
+    pub(super) keeps_headers: bool,
     /// The tokens and secret headers that were sent.
     pub(super) credentials: Vec<HeaderValue>,
     /// The first evidence that the real handler is not idempotent.
@@ -113,6 +115,7 @@ impl<'a> ScriptedResponder<'a> {
             applied: BTreeMap::new(),
             crashes: Vec::new(),
             requests: Vec::new(),
+            keeps_headers: false,
             credentials: Vec::new(),
             conflict: None,
         })
@@ -241,21 +244,18 @@ impl<'a> ScriptedResponder<'a> {
     fn note_requests(&mut self, deliveries: &[Delivery]) {
         let exchange = self.take_exchange();
         for delivery in deliveries {
-            let mut request = Request {
-                headers: delivery.envelope.foreign.clone(),
-                body: delivery.body().cloned(),
+            let headers = match &exchange {
+                _ if !self.keeps_headers => Vec::new(),
+                Some(exchange) => exchange.headers.iter().map(header).collect(),
+                None => delivery.envelope.foreign.clone(),
             };
-            if let Some(exchange) = &exchange {
-                let headers = exchange.headers.iter().map(|(name, value)| Header {
-                    name: HeaderName::new(name.as_str()),
-                    value: Some(Bytes::copy_from_slice(value.as_bytes())),
-                });
-                request.headers = headers.collect();
-                if exchange.format == BodyFormat::Plain && request.body.is_some() {
-                    request.body = Some(exchange.body.clone());
+            let body = match &exchange {
+                Some(exchange) if exchange.format == BodyFormat::Plain => {
+                    delivery.body().map(|_| exchange.body.clone())
                 }
-            }
-            self.requests.push(request);
+                Some(_) | None => delivery.body().cloned(),
+            };
+            self.requests.push(Request { headers, body });
         }
     }
 }
@@ -295,6 +295,13 @@ impl Responder for ScriptedResponder<'_> {
             self.note_requests(&deliveries);
         }
         response
+    }
+}
+
+fn header((name, value): (&hyper::header::HeaderName, &HeaderValue)) -> Header {
+    Header {
+        name: HeaderName::new(name.as_str()),
+        value: Some(Bytes::copy_from_slice(value.as_bytes())),
     }
 }
 

@@ -90,6 +90,9 @@ impl<'a> Runner<'a> {
 
     /// The error has the line of its step.
     fn run(&mut self, scenario: &Scenario) -> Result<(), (usize, Stop)> {
+        let mut steps = scenario.steps.iter();
+        self.responder.keeps_headers =
+            steps.any(|(_, step)| matches!(step, Step::Expect(expect) if expect.lists_calls()));
         for (index, (line, step)) in scenario.steps.iter().enumerate() {
             let result = self.step(index, *line, step);
             if let Some(conflict) = self.responder.conflict.take() {
