@@ -269,8 +269,15 @@ impl Committer {
         self.duplicates.start_draining();
     }
 
+    /// While transactions follow each other, it frees only as many records as one fetch admits. Those
+    /// then reuse memory that is still in the CPU's cache.
     pub(crate) fn free_committed(&mut self) {
-        self.garbage.clear();
+        const FETCH: usize = 128;
+        let kept = match self.open {
+            Some(_) => self.garbage.len().saturating_sub(FETCH),
+            None => 0,
+        };
+        self.garbage.truncate(kept);
     }
 
     #[cfg(test)]

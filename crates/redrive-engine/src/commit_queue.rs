@@ -79,8 +79,9 @@ impl CommitQueue {
     pub(crate) fn register(&mut self, settled: &mut Settled) {
         self.last_settle_seq = self.last_settle_seq.saturating_add(1);
         settled.settle_seq = self.last_settle_seq;
+        settled.write_bytes = write::estimated_bytes(settled);
         // The record stays in memory until the commit, however little it writes.
-        let bytes = write::estimated_bytes(settled).max(settled.envelope.weight());
+        let bytes = settled.write_bytes.max(settled.envelope.weight());
         self.settled_bytes = self.settled_bytes.saturating_add(bytes);
     }
 

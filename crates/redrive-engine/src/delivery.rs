@@ -418,6 +418,9 @@ pub(crate) struct Settled {
     pub(crate) dead_predecessor: Option<Box<DeadPredecessor>>,
     /// Its rank among all records that this worker has settled. Writes keep this order.
     pub(crate) settle_seq: u64,
+    /// About how many bytes it writes. It is stored so that planning a transaction need not visit
+    /// the envelope and the outputs.
+    pub(crate) write_bytes: usize,
     pub(crate) at: Monotonic,
 }
 

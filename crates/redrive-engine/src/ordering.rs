@@ -414,6 +414,7 @@ fn settle(
         arrival: None,
         dead_predecessor: None,
         settle_seq: 0,
+        write_bytes: 0,
         at: cx.now.mono,
     });
     cx.commit_queue.register(&mut settled);

@@ -170,6 +170,7 @@ mod tests {
                     arrival: None,
                     dead_predecessor: None,
                     settle_seq: 0,
+                    write_bytes: 0,
                     at: Monotonic::default(),
                 })),
             };

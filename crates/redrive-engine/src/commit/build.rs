@@ -49,7 +49,7 @@ impl TransactionBudget {
         let fits = self.records > 0 && self.bytes > 0;
         if fits {
             self.records = self.records.saturating_sub(1);
-            self.bytes = self.bytes.saturating_sub(write::estimated_bytes(settled));
+            self.bytes = self.bytes.saturating_sub(settled.write_bytes);
         }
         fits
     }
@@ -230,7 +230,7 @@ impl Committer {
             let part = settled.id.lane.part();
             let first = writes.len();
             let mut case = 0;
-            open.bytes = open.bytes.saturating_add(write::estimated_bytes(settled));
+            open.bytes = open.bytes.saturating_add(settled.write_bytes);
             if settled.fate.changes_case(&settled.envelope)
                 && let Some(task) = tasks.get(partition)
                 && let Some(index) = task.control.cases()

@@ -47,6 +47,7 @@ pub(super) fn apply_fallback(
         None => return false,
         Some(Fallback::Smaller(form)) => {
             settled.form = form;
+            settled.write_bytes = write::estimated_bytes(settled);
             return true;
         }
         Some(Fallback::DeadLetter(class)) => class,
@@ -85,6 +86,7 @@ pub(super) fn apply_fallback(
     let deferred_at = settled.fate.deferred_at(from, &settled.envelope);
     let before = std::mem::replace(&mut settled.fate, Disposition::DeadLetter(verdict));
     settled.form = CopyForm::Whole;
+    settled.write_bytes = write::estimated_bytes(settled);
     if let Some(position) = deferred_at {
         task.deferral.cancel_deferral(position, from, key);
     }

@@ -136,6 +136,7 @@ impl Committer {
         cx: &mut Context<'_>,
     ) -> Option<Resolution> {
         let open = self.open.take()?;
+        self.garbage.clear();
         let mut resolution = Resolution::default();
         let mut breaches = Vec::new();
         let mut writable = Vec::new();
@@ -272,9 +273,7 @@ impl Committer {
             task.order.has_no_room_to_park(key, cx.policy)
         });
         source_index::drop_if_idle(&mut task.order, cx.now.mono);
-        if !task.order.holds_records() {
-            self.garbage.append(&mut committed);
-        }
+        self.garbage.append(&mut committed);
 
         // A lane may have passed further offsets while the transaction was open.
         if task.has_uncommitted_empty_offsets() {

@@ -22,10 +22,10 @@ use super::guard;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, WaitsFor};
 use crate::dispatch::{Completion, Dispatcher};
-use crate::failure;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
+use crate::{failure, write};
 
 /// The fate that a decoded record keeps until it is the head of its key. `None` if the fate does not
 /// depend on that.
@@ -227,6 +227,7 @@ pub(crate) fn hold_by_reference(
     };
     fate.set(&mut settled.envelope);
     Arc::make_mut(&mut settled.envelope).value = None;
+    settled.write_bytes = write::estimated_bytes(settled);
     let envelope = Arc::clone(&settled.envelope);
     task.order.store.as_mut()?.held.replace_body(at, envelope);
     Some(())
