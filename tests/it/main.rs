@@ -25,6 +25,7 @@ mod scenarios;
 mod schema;
 mod shipped;
 mod structure;
+mod timed_interfaces;
 mod try_record;
 mod upgrade_step;
 #[cfg(all(feature = "release", target_os = "linux"))]

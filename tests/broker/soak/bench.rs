@@ -70,3 +70,10 @@ fn a_baseline_has_rows_of_its_own() {
     assert!(rows.iter().any(|row| row["name"] == baseline), "{report}");
     assert!(rows.iter().all(|row| row["runs"][1].is_null()), "{report}");
 }
+
+#[test]
+fn every_timed_interface_has_the_expected_result() {
+    let run = bench(&["interfaces", "--size", "1"]);
+    let stderr = String::from_utf8_lossy(&run.stderr);
+    assert!(run.status.success(), "{stderr}");
+}

@@ -7,7 +7,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::{Message, Offset, TopicPartitionList};
 
-use crate::dead_letters::timed;
+use crate::command::timed;
 use crate::load::{self, Guard};
 use crate::process::{EMITTED, now};
 use crate::report::Figure::{CpuPercent, PeakRssMb, RecordsPerSecond, Seconds};

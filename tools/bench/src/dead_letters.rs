@@ -1,12 +1,12 @@
 //! Measures `redrive dlq` queries on many dead letters.
 
-use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use crate::command::timed;
 use crate::expedite;
 use crate::load::{self, Guard};
 use crate::probe::Probes;
@@ -14,7 +14,7 @@ use crate::process::{DEAD, Measured, now};
 use crate::report::Figure::{PeakRssMb, Seconds};
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table};
-use crate::stage::{Bench, PARTITIONS, Shape, Topic};
+use crate::stage::{Bench, PARTITIONS, Shape};
 
 const GROUPS: &str = "groups";
 const FIRST_PAGE: &str = "first page, command line";
@@ -118,43 +118,4 @@ pub(crate) fn none_open(stage: &Bench) -> Result<Table> {
     }
     table.ratio(&many.0, &few.0, &[(Seconds, AtMost(2.0))]);
     Ok(table)
-}
-
-/// Runs one redrive command, which must succeed.
-pub(crate) fn timed(stage: &Bench, output: &Topic<'_>, words: &[&str]) -> Result<(Run, String)> {
-    let (run, printed, status) = timed_until_exit(stage, output, words)?;
-    ensure!(status.success(), "redrive {words:?} failed ({status})");
-    Ok((run, printed))
-}
-
-/// Samples the command's memory while it runs, because Linux reports none after the exit.
-pub(crate) fn timed_until_exit(
-    stage: &Bench,
-    output: &Topic<'_>,
-    words: &[&str],
-) -> Result<(Run, String, ExitStatus)> {
-    let printed = stage.folder.join("printed");
-    let mut command: Command = stage.command(
-        &[words, &["--output", "json"]].concat(),
-        output,
-        "127.0.0.1:0",
-    );
-    command
-        .stdout(std::fs::File::create(&printed)?)
-        .stderr(Stdio::null());
-    let begun = now();
-    let mut child = command.spawn().context("running redrive")?;
-    let mut peak = 0.0;
-    let status = loop {
-        peak = crate::process::megabytes(child.id(), "VmHWM:").unwrap_or(peak);
-        match child.try_wait()? {
-            Some(status) => break status,
-            None => thread::sleep(Duration::from_millis(5)),
-        }
-    };
-    Ok((
-        Run::from([(Seconds, begun.elapsed().as_secs_f64()), (PeakRssMb, peak)]),
-        std::fs::read_to_string(printed)?,
-        status,
-    ))
 }

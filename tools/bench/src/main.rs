@@ -9,6 +9,7 @@ mod batches;
 mod broker;
 mod capacity;
 mod check;
+mod command;
 mod console;
 mod dead_letters;
 mod distant;
@@ -23,6 +24,7 @@ mod hot_key;
 mod http_limit;
 mod idle;
 mod instructions;
+mod interfaces;
 mod latency;
 mod lateness;
 mod load;
@@ -84,7 +86,7 @@ struct Options {
     /// Runs each benchmark with these kinds of value. The default is json, and all for peers-defaults.
     #[arg(long, value_delimiter = ',')]
     values: Vec<Values>,
-    /// Where programs take turns on one source, runs only the rows whose names contain one of these.
+    /// In `interfaces`, and where programs take turns on one source, runs only the rows whose names contain one of these.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// redrive's `workers.commit-order`, instead of the default.
@@ -134,8 +136,10 @@ enum Part {
     PeersTail,
     /// Instructions and allocations per record, counted by callgrind: the engine alone, passthrough and HTTP.
     Instructions,
-    /// `redrive test` with a 24-hour schedule, `try` and `check --explain`. Needs no broker.
+    /// `redrive test` with a 24-hour schedule. Needs no broker.
     Scenarios,
+    /// Each command, API route and web page, a restart and a rebalance: with 10,000 and 100,000 stopped keys, and with 5 and 50 pipelines. `--size` scales both.
+    Interfaces,
     /// None fails.
     W1,
     /// A tenth fail their first attempt.
@@ -266,6 +270,7 @@ impl Part {
                 | Self::Capacity
                 | Self::Instructions
                 | Self::Scenarios
+                | Self::Interfaces
         )
     }
 
@@ -376,10 +381,8 @@ fn measure(
             tell(http_limit::latency(stage)?);
         }
         Part::Instructions => tell(instructions::per_record(stage)?),
-        Part::Scenarios => {
-            tell(scenarios::of_a_day(stage)?);
-            tell(scenarios::of_one_record(stage)?);
-        }
+        Part::Scenarios => tell(scenarios::of_a_day(stage)?),
+        Part::Interfaces => interfaces::at_two_sizes(stage, tell)?,
         Part::PeersW1 => tell(headline::none_fails(stage)?),
         Part::PeersW2 => tell(headline::tenth_fails(stage)?),
         Part::PeersDefaults => tell(headline::compressed(stage)?),

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use redrive_testkit::random::mix;
 use serde_json::Value;
 
-use crate::dead_letters::{timed, timed_until_exit};
+use crate::command::{timed, timed_until_exit};
 use crate::failing_endpoint;
 use crate::found::{self, Isolation};
 use crate::load::{self, Guard};

@@ -214,6 +214,12 @@ impl Measured {
         megabytes(self.process.id(), name)
     }
 
+    /// Lowers `VmHWM` to the current RSS. See proc_pid_clear_refs(5).
+    pub(crate) fn reset_peak_rss(&self) -> Result<()> {
+        let path = format!("/proc/{}/clear_refs", self.process.id());
+        std::fs::write(path, "5").context("resetting the peak RSS")
+    }
+
     pub(crate) fn footprint(&self) -> Result<Footprint> {
         Footprint::of(self.process.id())
     }

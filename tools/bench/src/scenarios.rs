@@ -1,12 +1,11 @@
-//! Measures the commands that run the engine in virtual time: `test`, `try` and `check --explain`.
+//! Measures `redrive test`, which runs the engine in virtual time.
 
 use std::fs;
 
 use anyhow::{Result, ensure};
 
-use crate::endpoint::Endpoint;
 use crate::process::now;
-use crate::report::Figure::{P50Ms, Seconds};
+use crate::report::Figure::Seconds;
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table};
 use crate::stage::Bench;
@@ -55,11 +54,10 @@ pub(crate) fn of_a_day(stage: &Bench) -> Result<Table> {
             if stage.skips(&row) {
                 continue;
             }
-            // Scripted responses never reach the URL.
-            let topology = topology("http://localhost:8080/", outage.schedule);
+            let topology = topology(outage.schedule);
             fs::write(&scenario, steps(outage.status, records))?;
             for _ in 0..stage.rounds {
-                let (seconds, _) = run(stage, &topology, &["test", &scenario.to_string_lossy()])?;
+                let seconds = run(stage, &topology, &["test", &scenario.to_string_lossy()])?;
                 table.add(&row, Run::from([(Seconds, seconds)]));
             }
             if records == RECORDS {
@@ -70,44 +68,25 @@ pub(crate) fn of_a_day(stage: &Bench) -> Result<Table> {
     Ok(table)
 }
 
-pub(crate) fn of_one_record(stage: &Bench) -> Result<Table> {
-    let mut table = Table::new("One record: `try` and `check --explain`, from start to exit");
-    let endpoint = Endpoint::start(stage)?;
-    let topology = topology(&endpoint.url, REPEATING);
-    let commands = [
-        (["try", "--value", "{}"], "write the output record"),
-        (
-            ["check", "--explain", "status=500"],
-            "dead letter (deadline)",
-        ),
-    ];
-    for (words, outcome) in stage.turns(commands) {
-        let row = words.join(" ");
-        let (seconds, stdout) = run(stage, &topology, &words)?;
-        ensure!(stdout.contains(outcome), "`{row}` printed: {stdout}");
-        table.add(&row, Run::from([(P50Ms, seconds * 1e3)]));
-    }
-    Ok(table)
-}
-
-/// Returns the seconds that a successful command took, and its stdout.
-fn run(stage: &Bench, topology: &str, words: &[&str]) -> Result<(f64, String)> {
+/// Returns the seconds that a successful command took.
+fn run(stage: &Bench, topology: &str, words: &[&str]) -> Result<f64> {
     let file = stage.folder.join("scenarios-topology.toml");
     fs::write(&file, topology)?;
     let begun = now();
     let output = stage.program().args(words).arg("-f").arg(file).output()?;
     let took = now() - begun;
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
         "`{}` failed: {stdout}{stderr}",
         words.join(" ")
     );
-    Ok((took.as_secs_f64(), stdout))
+    Ok(took.as_secs_f64())
 }
 
-fn topology(url: &str, schedule: &str) -> String {
+/// Scripted responses never reach the URL.
+fn topology(schedule: &str) -> String {
     format!(
         r#"edition = 2
 app = "bench"
@@ -117,7 +96,7 @@ kafka.bootstrap = "localhost:9092"
 source = "orders"
 start = "earliest"
 output = "orders.done"
-handler.http.url = "{url}"
+handler.http.url = "http://localhost:8080/"
 retry = {{ {schedule} }}
 "#
     )

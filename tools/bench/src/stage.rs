@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -235,8 +235,9 @@ impl Bench {
             rounds: options.rounds,
             folder: folder.to_owned(),
             runtime: Runtime::new().context("starting a runtime")?,
-            redrive,
-            baseline: options.baseline.clone(),
+            // Some commands run in another directory.
+            redrive: path::absolute(redrive)?,
+            baseline: options.baseline.as_ref().map(path::absolute).transpose()?,
             build: Cell::new(Build::Own),
             only: options.only.clone(),
             admin: admin(bootstrap)?,
@@ -380,6 +381,23 @@ impl Bench {
         output: &Topic<'_>,
         shape: &Shape,
     ) -> Result<()> {
+        self.write_topology(sources, output, shape)?;
+        let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
+        // A slow broker needs longer for thousands of partitions than the command waits.
+        apply_topics(&mut apply, Retry::WhenHinted(TIMEOUT))?;
+        shape
+            .tiers
+            .iter()
+            .try_for_each(|delay| self.wait_for_leaders(&output.tier(delay), output.partitions))
+    }
+
+    /// Like [`Self::declare_pipelines`], but creates no topic.
+    pub(crate) fn write_topology(
+        &self,
+        sources: &[Topic<'_>],
+        output: &Topic<'_>,
+        shape: &Shape,
+    ) -> Result<()> {
         let app = &output.name;
         let settings = self.pipeline_settings(app, shape);
         let mut text = self.top_level_settings(app, shape);
@@ -396,14 +414,7 @@ impl Bench {
             };
             text += &format!("\n[pipeline.work{suffix}]\n{source}\n{settings}");
         }
-        std::fs::write(self.folder.join(app), text).context("writing a topology")?;
-        let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
-        // A slow broker needs longer for thousands of partitions than the command waits.
-        apply_topics(&mut apply, Retry::WhenHinted(TIMEOUT))?;
-        shape
-            .tiers
-            .iter()
-            .try_for_each(|delay| self.wait_for_leaders(&output.tier(delay), output.partitions))
+        std::fs::write(self.folder.join(app), text).context("writing a topology")
     }
 
     /// The part of a topology before its pipelines.
