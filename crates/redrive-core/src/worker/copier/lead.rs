@@ -1,7 +1,10 @@
 //! Limits how far copying runs ahead of the tasks, for each topic and in total.
 //!
-//! A topic is held at a fixed lead of copies that no task has passed, and while a task reports a
+//! A topic is held at a lead of copies that no task has passed, and while a task reports a
 //! [backlog](BackloggedTopics) of it. The tasks decide which topic goes first.
+//!
+//! Busy topics share two leads. Tasks that are very fast defer nothing, so the record of a quiet topic
+//! waits for all copies before it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -22,6 +25,9 @@ const HARD_LIMIT: Amount = Amount {
 /// The lead of one topic. It exceeds what a task queues behind a hot key before it defers.
 pub const LEAD_RECORDS: u64 = 50_000;
 const LEAD_BYTES: u64 = 256 << 20;
+/// The most parts that the two leads are divided into. Holding a topic discards its prefetch, so a
+/// smaller part would waste most of each fetch.
+const MAX_SHARES: u64 = 50;
 /// The average size of fewer copies is not taken for that of all.
 const MIN_SAMPLE: u64 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -140,6 +146,8 @@ pub(super) struct Lead {
     inherited: u64,
     /// The lead that one topic may have.
     limit: Amount,
+    /// The lead that each topic may have at the current number of busy ones.
+    share: Amount,
     backlogged: BackloggedTopics,
     held: BTreeSet<TopicName>,
     is_near_limit: bool,
@@ -153,15 +161,17 @@ impl Lead {
             polled: VecDeque::new(),
             recent: ByTopic::new(),
         };
+        let limit = Amount {
+            records,
+            bytes: LEAD_BYTES,
+        };
         Self {
             partitions: input.iter().map(backlog).collect(),
             topics: ByTopic::new(),
             own: Amount::default(),
             inherited: unfinished(input),
-            limit: Amount {
-                records,
-                bytes: LEAD_BYTES,
-            },
+            limit,
+            share: limit,
             backlogged: backlogged(input),
             held: BTreeSet::new(),
             is_near_limit: false,
@@ -173,7 +183,7 @@ impl Lead {
     pub(super) fn try_add(&mut self, topic: &TopicName, target: Partition, bytes: usize) -> bool {
         let is_full = self.is_full() || self.backlogged.contains(topic.as_str());
         let lead = self.topics.entry(topic.clone()).or_default();
-        if is_full || lead.reaches(self.limit) || self.held.contains(topic) {
+        if is_full || lead.reaches(self.share) || self.held.contains(topic) {
             self.held.insert(topic.clone());
             return false;
         }
@@ -182,8 +192,8 @@ impl Lead {
             bytes: u64::try_from(bytes).unwrap_or(u64::MAX),
         };
         lead.add(copy);
-        self.is_near_limit |= lead.reaches(self.limit.times(1, 2));
         self.own.add(copy);
+        self.is_near_limit |= self.own.reaches(self.share.times(1, 2));
         let index = usize::try_from(target.0).ok();
         if let Some(backlog) = index.and_then(|index| self.partitions.get_mut(index)) {
             backlog.recent.entry(topic.clone()).or_default().add(copy);
@@ -234,8 +244,9 @@ impl Lead {
             0 => SLOW_POLL_INTERVAL,
             _ => POLL_INTERVAL,
         });
+        self.share = self.current_share();
         // Holding a topic discards its prefetch, so it continues only when there is much room.
-        let low = self.limit.times(1, 2);
+        let low = self.share.times(1, 2);
         let is_full = self.is_full();
         let stays = |topic: &TopicName| {
             is_full
@@ -243,6 +254,18 @@ impl Lead {
                 || self.topics.get(topic).is_some_and(|lead| lead.reaches(low))
         };
         self.held.extract_if(.., |topic| !stays(topic)).collect()
+    }
+
+    fn current_share(&self) -> Amount {
+        // A topic with the smallest share continues at this lead.
+        let least = self.limit.times(1, MAX_SHARES);
+        let busy = self.topics.values().filter(|lead| lead.reaches(least));
+        let shares = u64::try_from(busy.count()).unwrap_or(MAX_SHARES);
+        let share = self.limit.times(2, shares.clamp(2, MAX_SHARES));
+        Amount {
+            records: share.records.max(1),
+            ..share
+        }
     }
 
     fn is_full(&self) -> bool {

@@ -547,6 +547,26 @@ fn the_lead_is_bounded_and_keeps_the_handler_busy() {
 }
 
 #[test]
+fn busy_topics_share_two_leads_and_quiet_ones_take_no_share() {
+    for (busy, share) in [(1, 50_000), (2, 50_000), (10, 10_000), (100, 2_000)] {
+        let input = [InputProgress::new(&(Offset(0)..Offset(0)), None)];
+        let now = Monotonic::default();
+        let mut lead = Lead::new(LEAD_RECORDS, &input, now);
+        for number in 0..200 {
+            let topic = name(&format!("topic-{number}"));
+            for _ in 0..if number < busy { 1_000 } else { 1 } {
+                assert!(lead.try_add(&topic, Partition(0), 100));
+            }
+        }
+        let copied = InputProgress::new(&(Offset(0)..Offset(200_000)), None);
+        lead.on_progress(&[copied], now);
+        let topic = name("topic-0");
+        let more = (0..).take_while(|_| lead.try_add(&topic, Partition(0), 100));
+        assert_eq!(1_000 + more.count(), share, "{busy} topics");
+    }
+}
+
+#[test]
 fn deleted_records_are_reported_as_lost() {
     let facts = PartitionFacts {
         log: Some(Offset(5)..Offset(9)),
