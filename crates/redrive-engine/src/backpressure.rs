@@ -30,7 +30,6 @@ impl Task {
         // The next record may be of a tenant whose turn it is.
         let looks_ahead = self.dispatch.looks_ahead(lane) || cx.policy.has_turns();
         (state.queued_calls < cx.records_per_call || looks_ahead)
-            && !self.is_deferral_full(lane, cx)
             && (lane != Lane::Source || self.has_room_for_slot_waiter(lane, cx))
             && is_below_limit
             && (is_first || !self.dispatch.is_isolated())
@@ -66,30 +65,6 @@ impl Task {
         self.lane(lane)
             .is_none_or(|state| state.slot_waiters < most)
             || self.dispatch.searches_job_slot(lane)
-    }
-
-    /// Whether a lane is paused because its next record may have to be deferred. The source is still
-    /// read as far as the deferred records wait for it.
-    fn is_deferral_full(&self, lane: Lane, cx: &Context<'_>) -> bool {
-        if cx.memory.has_room_for_deferred() {
-            return false;
-        }
-        let stored = self.deferral.stored();
-        let first = stored
-            .iter_all()
-            .next()
-            .map(|record| Section::of(record.offset));
-        match lane {
-            Lane::Source => first.is_some() && !self.is_rereading_source(),
-            // The deferred records may wait for the slots that polls free, and the held ones wait
-            // for these lanes.
-            Lane::Tier(_) | Lane::Replay => {
-                first == Some(Section::Front)
-                    && cx.policy.jobs.is_none()
-                    && !cx.memory.has_room_beside_held()
-            }
-            Lane::Control | Lane::Held => false,
-        }
     }
 
     /// Whether ready records leave their window slots before their transaction begins.
@@ -165,22 +140,6 @@ impl Task {
             .max(usize::from(
                 self.needs_next_for_job_slot(lane) && self.dispatch.in_flight() == 0,
             ))
-    }
-
-    /// Whether the records of a lane that wait for a call keep later ones from being admitted or
-    /// committed, or soon would.
-    pub(crate) fn is_blocked_by_call_queue(&self, lane: Lane, cx: &mut Context<'_>) -> bool {
-        let most = self
-            .dispatch
-            .most_uncommitted(self.commit_order, cx.policy)
-            .unwrap_or(cx.policy.out_of_order.queued);
-        self.commit_order == CommitOrder::Partition
-            // They keep their job slots while they wait.
-            || self.dispatch.awaits_job_slot()
-            || self
-                .lane(lane)
-                .is_some_and(|state| state.queued(0) > most / 2)
-            || !cx.memory.has_room_for_queues(self.partition)
     }
 
     /// Whether calls wait for a commit. Queued records take no slots, so nothing else

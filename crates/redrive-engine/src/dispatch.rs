@@ -61,6 +61,7 @@ mod limits;
 mod lookahead;
 mod outage;
 mod outcome;
+pub(crate) mod overflow;
 mod party;
 mod postponement;
 mod queue;
@@ -202,7 +203,7 @@ impl Dispatcher {
                 return Some(completion);
             }
         }
-        if let Some(completion) = self.turns.evict(tasks, &self.destinations, cx) {
+        if let Some(completion) = self.evict(tasks, cx) {
             return Some(completion);
         }
         let first = DestinationId::default();

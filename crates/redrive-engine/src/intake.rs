@@ -18,6 +18,7 @@ use crate::case_writer;
 use crate::context::Context;
 use crate::control::pause;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
+use crate::dispatch::overflow::{Decision, Waiter};
 use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState, ReadAhead};
 use crate::ordering::{self, release, strict};
@@ -32,7 +33,6 @@ mod consumer;
 mod decode;
 pub(crate) mod deferred;
 pub(crate) mod held;
-mod key_queues;
 mod replay;
 pub(crate) mod source_limit;
 
@@ -88,7 +88,7 @@ fn admit_from(
     cx: &mut Context<'_>,
 ) {
     let mut has_deferred = false;
-    while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
+    while let Some(Buffered { record, release }) = pop_due(task, lane, dispatcher, cx) {
         let id = task.delivery_id(lane, record.offset);
         let timestamp = record.timestamp;
         let mut tenant = match cx.policy.tenants {
@@ -281,7 +281,12 @@ fn drops_while_paused(task: &Task, lane: Lane) -> bool {
 }
 
 /// Takes the first buffered record of a lane, if it is due or withdrawn and the window has room.
-fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered> {
+fn pop_due(
+    task: &mut Task,
+    lane: Lane,
+    dispatcher: &Dispatcher,
+    cx: &mut Context<'_>,
+) -> Option<Buffered> {
     let first = task.lane(lane)?.buffered().front()?;
     let is_withdrawn =
         task.control.withdrawal(lane, &first.record) == Some(WithdrawalState::Committed);
@@ -289,22 +294,22 @@ fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered
     if !is_allowed || !task.can_admit(lane, cx) || task.order.has_tombstones() {
         return None;
     }
+    let paused_until = match dispatcher.decide(task, Waiter::Unread(lane), cx) {
+        Decision::Pause(None) => return None,
+        Decision::Pause(until) => until,
+        Decision::Stay | Decision::Defer(_) => None,
+    };
     if lane == Lane::Source && !source_limit::allows_next(task, cx) {
         return None;
     }
     let timer = Timer::LaneDue(task.id(), lane);
-    let queues_until = if lane == Lane::Source {
-        key_queues::source_waits_until(task, cx)
-    } else {
-        None
-    };
     let state = task.lane_mut(lane)?;
     let delayed_until = if is_withdrawn {
         None
     } else {
         state.delayed_until(cx.now.mono)
     };
-    if let Some(due) = delayed_until.or(queues_until) {
+    if let Some(due) = delayed_until.or(paused_until) {
         if state.wakes_at.is_none_or(|at| at > due) {
             state.wakes_at = Some(due);
             cx.outbox.set_timer(due, timer);

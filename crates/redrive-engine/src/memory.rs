@@ -214,7 +214,7 @@ impl MemoryBudget {
         self.admitted >= self.limit / 4
     }
 
-    const fn is_half_full(&self) -> bool {
+    pub(crate) const fn is_half_full(&self) -> bool {
         self.admitted >= self.limit / 2
     }
 

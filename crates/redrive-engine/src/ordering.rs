@@ -19,6 +19,7 @@ use self::guard::Evaluation;
 use crate::context::Context;
 use crate::deferral::digest;
 use crate::delivery::{ActiveDelivery, CopyForm, DeliveryStage, Disposition, Settled};
+use crate::dispatch::overflow::Waiter;
 use crate::dispatch::{Completion, Dispatcher};
 use crate::invariant;
 use crate::lane::LaneTopicState;
@@ -208,7 +209,7 @@ fn dequeue(
     cx: &Context<'_>,
 ) -> Option<Completion> {
     let is_excess =
-        id.lane == Lane::Source && is_deferred_instead_of_parked(task, id, dispatcher, cx);
+        id.lane == Lane::Source && dispatcher.decide(task, Waiter::Key(id), cx).defers();
     let order = &cx.policy.order;
     let is_last = id.lane == Lane::Replay
         && task.waiting(id).is_some_and(|pending| {
@@ -256,26 +257,6 @@ fn dequeue(
     let fate = deferred.or(decided.map(|fate| *fate))?;
     let pending = stage.take_waiting()?;
     Some(Completion { id, pending, fate })
-}
-
-/// Whether the key of a queued source record has failed meanwhile, and cannot take more parked records.
-fn is_deferred_instead_of_parked(
-    task: &Task,
-    id: DeliveryId,
-    dispatcher: &Dispatcher,
-    cx: &Context<'_>,
-) -> bool {
-    cx.policy.order.parks()
-        && task.waiting(id).is_some_and(|pending| {
-            pending.decided.is_none()
-                && task
-                    .order
-                    .overfull_key(&pending.envelope, cx.policy)
-                    .is_some()
-                && dispatcher
-                    .turns
-                    .defers(&task.deferral, &pending.tenant, || true, cx)
-        })
 }
 
 /// Dispatches the record that has just got its key, unless the guard stops it.

@@ -19,6 +19,9 @@ use crate::call::{CallKind, DestinationId, DestinationTicket};
 /// A breaker that was open for this long has seen an outage, and not just a few bad records.
 const OUTAGE: Duration = Duration::from_secs(2);
 
+/// A destination that has not responded for this long may be down for all records.
+const SILENCE: Duration = Duration::from_secs(1);
+
 /// Returns the index of a record's destination.
 pub type Router = Box<dyn FnMut(&Envelope) -> usize + Send>;
 
@@ -42,6 +45,8 @@ pub(super) struct Destination {
     /// When a call last started, and when one last showed that the server is up.
     pub(super) called_at: Monotonic,
     pub(super) responded_at: Monotonic,
+    /// When the latest call began that has hung, and kept a slot of its source topic.
+    pub(super) hangs_since: Monotonic,
     ceiling: Option<usize>,
 }
 
@@ -75,6 +80,7 @@ impl Destinations {
             in_flight: 0,
             called_at: Monotonic::default(),
             responded_at: Monotonic::default(),
+            hangs_since: Monotonic::default(),
             ceiling,
         };
         Self {
@@ -158,6 +164,24 @@ impl Destinations {
         for id in self.ids().filter(|id| servers.contains(id.0)) {
             self.get_mut(id).outage.inherit();
         }
+    }
+
+    /// Whether a destination is failing, or has not responded since a call that has hung began.
+    pub(super) fn is_down(&self, id: DestinationId) -> bool {
+        let destination = self.get(id);
+        self.breaker(id).is_failing() || destination.responded_at < destination.hangs_since
+    }
+
+    /// Whether a destination is down while another takes calls.
+    pub(super) fn is_down_alone(&self, id: DestinationId) -> bool {
+        let is_up = |other| other != id && !self.breaker(other).state().is_open();
+        self.is_down(id) && self.ids().any(is_up)
+    }
+
+    /// Whether a destination is one of several, and has not responded lately. The responses of the
+    /// others say nothing about it.
+    pub(super) fn is_silent(&self, id: DestinationId, now: Monotonic) -> bool {
+        self.len() > 1 && now.since(self.get(id).responded_at) >= SILENCE
     }
 
     pub(super) fn has_queued(&self) -> bool {

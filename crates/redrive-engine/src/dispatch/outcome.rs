@@ -138,7 +138,14 @@ impl OutcomeHandler<'_> {
         if !signal.is_failure() {
             self.handler_crashes.record_response(pending.destination);
         }
-        if signal.is_failure() && self.turns.fails_alone(&pending.tenant, now) {
+        // A topic has no breaker. Only that of the server can let its records for other servers pass.
+        let may_be_outage = signal.is_failure()
+            && self.turns.are_topics()
+            && self.destinations.is_silent(pending.destination, now);
+        if may_be_outage && self.turns.has_hung(pending, now) {
+            self.destinations.get_mut(pending.destination).hangs_since = pending.turn.called_at;
+        }
+        if signal.is_failure() && !may_be_outage && self.turns.fails_alone(&pending.tenant, now) {
             self.destinations.probe_again(pending.call, now);
         } else {
             self.destinations.record_signal(pending.call, signal, now);

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive_core::config::limits::Share;
-use redrive_core::config::policy::OrderKey;
 use redrive_core::time::Monotonic;
 
 use super::destination::Destinations;
-use super::lookahead::RESPONSE_WAIT;
+use super::overflow::{Decision, Waiter};
 use super::queue::{self, QueuePosition};
-use super::{Completion, Wakeup, skip, turns};
+use super::{Completion, Dispatcher, skip};
 use crate::call::DestinationId;
 use crate::context::Context;
 use crate::task::Task;
@@ -33,61 +32,65 @@ struct Recall {
     next_at: Monotonic,
 }
 
-impl Postponements {
-    /// Defers a record of a failing destination, if it could hold up those of another.
+impl Dispatcher {
+    /// Defers a record of a destination that takes no call now, if it holds up those of another.
     pub(super) fn postpone(
         &mut self,
-        destinations: &Destinations,
         to: DestinationId,
         tasks: &mut Tasks,
-        wakeup: &mut Wakeup,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
-        let breaker = destinations.breaker(to);
-        let now = cx.now.mono;
-        let is_up = |other| !destinations.breaker(other).state().is_open();
-        let can_pass = !matches!(cx.policy.order.key, OrderKey::Partition);
-        if !breaker.is_failing() || !destinations.ids().any(is_up) || !can_pass {
-            return None;
-        }
-        let destination = destinations.get(to);
-        let probe_due = destination.called_at.plus(RESPONSE_WAIT);
-        if destination.in_flight > 0 && now < probe_due {
-            wakeup.no_later_than(probe_due);
-            return None;
-        }
-        let allows_first_attempts = breaker.passes_first_attempts(now);
-        let (partition, share) = destination
-            .scheduler
-            .iter()
-            .filter(|(_, share)| !(allows_first_attempts && *share == Share::New))
-            .find(|(partition, share)| {
-                tasks.get(*partition).is_some_and(|task| {
-                    let first = task.dispatch.queued.of(to, *share).front();
-                    first.is_some_and(|id| {
-                        task.is_blocked_by_call_queue(id.lane, cx)
-                            && turns::can_leave(task, *id, cx)
-                    })
-                })
-            })?;
-        let task = tasks.get_mut(partition)?;
-        let id = queue::remove(task, QueuePosition::front(to, partition, share))?;
-        cx.outbox.mark_dirty(partition);
+        let at = self.next_to_postpone(to, tasks, cx)?;
+        let task = tasks.get_mut(at.partition)?;
+        let id = queue::remove(task, at)?;
+        cx.outbox.mark_dirty(at.partition);
         let completion = skip::defer(task, id, cx)?;
         let Completion { pending, fate, .. } = &completion;
         if let Some(position) = fate.deferred_at(pending.read_from, &pending.envelope) {
             let before = task.deferral.bytes();
             task.deferral.postponed.insert(position, to);
             cx.memory.resize_deferred(before, task.deferral.bytes());
-            self.0.entry(to).or_insert(Recall {
-                at: now,
+            self.postponements.0.entry(to).or_insert(Recall {
+                at: cx.now.mono,
                 count: 1,
-                next_at: now.plus(RECALL_INTERVAL),
+                next_at: cx.now.mono.plus(RECALL_INTERVAL),
             });
         }
         Some(completion)
     }
 
+    fn next_to_postpone(
+        &mut self,
+        to: DestinationId,
+        tasks: &Tasks,
+        cx: &Context<'_>,
+    ) -> Option<QueuePosition> {
+        if !self.destinations.is_down_alone(to) {
+            return None;
+        }
+        let breaker = self.destinations.breaker(to);
+        let allows_first_attempts = breaker.passes_first_attempts(cx.now.mono);
+        for (partition, share) in self.destinations.get(to).scheduler.iter() {
+            if allows_first_attempts && share == Share::New {
+                continue;
+            }
+            let Some(task) = tasks.get(partition) else {
+                continue;
+            };
+            let Some(&id) = task.dispatch.queued.of(to, share).front() else {
+                continue;
+            };
+            match self.decide(task, Waiter::Call(id, to), cx) {
+                Decision::Defer(_) => return Some(QueuePosition::front(to, partition, share)),
+                Decision::Pause(Some(until)) => self.wakeup.no_later_than(until),
+                Decision::Pause(None) | Decision::Stay => {}
+            }
+        }
+        None
+    }
+}
+
+impl Postponements {
     /// Lets the tasks load the postponed records that a destination can take.
     pub(super) fn recall(
         &mut self,
@@ -99,7 +102,7 @@ impl Postponements {
         self.0.retain(|&to, latest| {
             let breaker = destinations.breaker(to);
             let destination = destinations.get(to);
-            if !breaker.is_failing() {
+            if !destinations.is_down(to) {
                 return recall_from_all(tasks, to, usize::MAX, cx);
             }
             let earliest = latest.at.plus(RECALL_INTERVAL);

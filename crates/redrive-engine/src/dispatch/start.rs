@@ -58,10 +58,7 @@ impl Dispatcher {
             self.wakeup.no_later_than(at);
         }
         if next_call != NextCall::Now {
-            let wakeup = &mut self.wakeup;
-            return self
-                .postponements
-                .postpone(&self.destinations, to, tasks, wakeup, cx);
+            return self.postpone(to, tasks, cx);
         }
         self.last_served = to;
         // Probes and the steps after them test the handler with single records.

@@ -24,6 +24,7 @@ use redrive_core::time::Monotonic;
 use self::activity::{Activity, FailedCall};
 use self::evidence::{Evidence, Health};
 use self::hanging::HangingSlots;
+use self::pace::Pace;
 use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};
 use super::queue::share_of;
@@ -33,6 +34,7 @@ use crate::call::TenantSlots;
 mod activity;
 mod evidence;
 mod hanging;
+mod pace;
 
 /// A tenant may hold this many slots for each one that it leaves free. Alone, it gets 7 of 8.
 const SLOTS_PER_FREE_SLOT: usize = 7;
@@ -86,6 +88,7 @@ pub(super) struct Tenants {
     has_queued_newcomer: bool,
     evidence: Evidence,
     hanging: HangingSlots,
+    pace: Pace,
 }
 
 /// Slots by weight, slot time by weight, and the order of arrival.
@@ -128,6 +131,18 @@ pub(super) struct Capacity {
     pub(super) load_size: usize,
 }
 
+/// How a further record of a tenant would fare in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Congestion {
+    None,
+    /// It would wait too long, or keep other tenants out.
+    Congested,
+    /// It is the next probe, which goes before the backlog.
+    Probe,
+    /// The worker gets past it soon, at its current [`Pace`].
+    Fast,
+}
+
 /// How many of its deferred records in one task a tenant can use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Demand {
@@ -164,6 +179,7 @@ impl Tenants {
             has_queued_newcomer: false,
             evidence: Evidence::default(),
             hanging: HangingSlots::new(policy.handler_timeout),
+            pace: Pace::default(),
         }
     }
 
@@ -368,6 +384,7 @@ impl Tenants {
                 activity.used += time / activity.weight;
                 activity.ended_at = now;
             });
+            self.pace.on_turn_ended(now);
         }
     }
 
@@ -419,7 +436,7 @@ impl Tenants {
         let started = turn.called_at;
         let call = FailedCall {
             started,
-            has_hung: !turn.shares_failure && self.hanging.is_hang(now.since(started)),
+            has_hung: self.has_hung(turn, now),
             responded_from: self.evidence.responded_from(),
         };
         let probe_every = self.has_breaker(tenant).then_some(probe_every);
@@ -442,6 +459,10 @@ impl Tenants {
         } else {
             self.evidence.record_response(tenant, health, started, now);
         }
+    }
+
+    pub(super) fn has_hung(&self, turn: TenantSlots, now: Monotonic) -> bool {
+        !turn.shares_failure && self.hanging.is_hang(now.since(turn.called_at))
     }
 
     pub(super) fn retry_after(&mut self, tenant: &Tenant, wait: Duration, now: Monotonic) {
@@ -471,19 +492,24 @@ impl Tenants {
             .is_some_and(|activity| activity.preserves_attempts(now))
     }
 
-    /// Whether a further record of this tenant should not wait in memory. `None` if it is the next
-    /// probe, which goes before the backlog.
-    pub(super) fn is_congested(
+    pub(super) fn congestion(
         &self,
         tenant: &Tenant,
         capacity: Capacity,
         now: Monotonic,
-    ) -> Option<bool> {
-        let Some(activity) = self.active.get(tenant) else {
-            return Some(false);
-        };
-        let is_probe = activity.is_open() && activity.calls_until(now, now) > activity.waiting();
-        (!is_probe).then(|| activity.is_open() || self.has_excess(activity, 1, capacity, now))
+    ) -> Congestion {
+        match self.active.get(tenant) {
+            Some(activity) if activity.is_open() => {
+                if activity.calls_until(now, now) > activity.waiting() {
+                    Congestion::Probe
+                } else {
+                    Congestion::Congested
+                }
+            }
+            Some(activity) if self.has_excess(activity, 1, capacity, now) => Congestion::Congested,
+            Some(_) if self.is_fast(now) => Congestion::Fast,
+            Some(_) | None => Congestion::None,
+        }
     }
 
     pub(super) fn demand(
@@ -659,7 +685,13 @@ impl Tenants {
             && waited >= MAX_WAIT
             && waiting > capacity.per_call
             && self.waiting * 4 >= capacity.window;
-        is_limited || is_burst || hangs || is_overloaded
+        is_limited || hangs || (is_burst || is_overloaded) && !self.is_fast(now)
+    }
+
+    /// Whether any record is reached soon without deferring others. That takes the copier's limit on
+    /// how many can precede it.
+    fn is_fast(&self, now: Monotonic) -> bool {
+        self.are_topics && self.pace.is_fast(now)
     }
 
     /// The first tenant of a group.
@@ -744,6 +776,7 @@ impl Tenants {
         let waiting = activity.waiting();
         self.slots += activity.slots;
         self.waiting += waiting;
+        self.pace.set_waiting(self.waiting, now);
         let listing = if waiting == 0 || activity.is_full() {
             None
         } else if let Some(at) = activity.blocked_until(now) {

@@ -1,5 +1,5 @@
-//! Passes records from their [tenants](super::tenants) to the call queues, and moves those that
-//! cannot be called soon out of memory, into the [deferred records](crate::deferral).
+//! Passes records from their [tenants](super::tenants) to the call queues, and names those that
+//! cannot be called soon to [`overflow`](super::overflow).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus};
-use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
@@ -18,11 +18,11 @@ use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};
 use super::destination::Destinations;
 use super::limits::WorkerLimits;
+use super::overflow::can_leave;
 use super::queue::{self, End, QueuePosition};
+use super::recovery;
 use super::scheduler::Scheduler;
-use super::skip;
-use super::tenants::{Capacity, Demand, SWEEP_INTERVAL, Tenants};
-use super::{Completion, recovery};
+use super::tenants::{Capacity, Congestion, Demand, SWEEP_INTERVAL, Tenants};
 use crate::call::DestinationId;
 use crate::context::Context;
 use crate::deferral::Deferral;
@@ -61,43 +61,18 @@ impl Turns {
         }
     }
 
-    /// Whether a due record is deferred for its tenant, or because `queues` says that it should.
-    pub(crate) fn defers(
+    /// How a further record of a tenant would fare in a task.
+    pub(super) fn congestion(
         &self,
         deferral: &Deferral,
         tenant: &Tenant,
-        queues: impl FnOnce() -> bool,
         cx: &Context<'_>,
-    ) -> bool {
-        let waits_for_tenant = self.tenants.as_ref().is_some_and(|tenants| {
-            deferral.paused().contains(tenant)
-                || tenants.is_congested(tenant, self.capacity(cx), cx.now.mono) == Some(true)
-        });
-        (waits_for_tenant || queues())
-            && cx.policy.defers_overflow()
-            && cx.memory.has_room_for_deferred()
-    }
-
-    /// Whether a source record would pass the deferred records of its tenant, or take the job slot
-    /// whose turn is another tenant's.
-    pub(crate) fn is_out_of_turn(
-        &self,
-        task: &Task,
-        tenant: &Tenant,
-        envelope: &Envelope,
-        cx: &Context<'_>,
-    ) -> bool {
-        let Some(tenants) = &self.tenants else {
-            return false;
-        };
-        let is_probe = || {
-            tenants
-                .is_congested(tenant, self.capacity(cx), cx.now.mono)
-                .is_none()
-        };
-        task.deferral.has_long_backlog(tenant, &cx.policy.deferral) && !is_probe()
-            || task.dispatch.awaits_job_slot()
-                && !task.dispatch.passes_slot_waiters(envelope, tenant)
+    ) -> Congestion {
+        match &self.tenants {
+            None => Congestion::None,
+            Some(_) if deferral.paused().contains(tenant) => Congestion::Congested,
+            Some(tenants) => tenants.congestion(tenant, self.capacity(cx), cx.now.mono),
+        }
     }
 
     pub(crate) fn demand(
@@ -145,7 +120,7 @@ impl Turns {
 
     /// The tenants that have deferred records or failures, or are stopped.
     pub(crate) fn statuses(&self, tasks: &Tasks, now: Monotonic) -> BTreeMap<Tenant, TenantStatus> {
-        if self.tenants.as_ref().is_some_and(Tenants::are_topics) {
+        if self.are_topics() {
             return BTreeMap::new();
         }
         let mut all: BTreeMap<Tenant, TenantStatus> = BTreeMap::new();
@@ -294,13 +269,17 @@ impl Turns {
         Some(())
     }
 
-    /// Ends the delivery of one record that should not wait for its tenant in memory.
-    pub(super) fn evict(
+    /// Takes a record that should no longer wait for its tenant in memory.
+    pub(super) fn pop_overdue(&mut self) -> Option<DeliveryId> {
+        self.evicted.pop_front()
+    }
+
+    pub(super) fn sweep_if_due(
         &mut self,
         tasks: &mut Tasks,
         destinations: &Destinations,
         cx: &mut Context<'_>,
-    ) -> Option<Completion> {
+    ) {
         let now = cx.now.mono;
         let is_due = self.sweep_at.take_if(|at| *at <= now).is_some();
         if cx.memory.has_deferred() || self.tenants.as_ref().is_some_and(Tenants::has_active) {
@@ -308,17 +287,6 @@ impl Turns {
         }
         if is_due {
             self.sweep(tasks, destinations, cx);
-        }
-        loop {
-            let id = self.evicted.pop_front()?;
-            let Some(task) = tasks.current(id.partition, id.epoch) else {
-                continue;
-            };
-            cx.outbox.mark_dirty(id.partition);
-            if can_leave(task, id, cx) {
-                return skip::defer(task, id, cx);
-            }
-            task.dispatch.suspended.push(id);
         }
     }
 
@@ -429,6 +397,17 @@ impl Turns {
 
     pub(super) const fn has_tenants(&self) -> bool {
         self.tenants.is_some()
+    }
+
+    pub(super) fn are_topics(&self) -> bool {
+        self.tenants.as_ref().is_some_and(Tenants::are_topics)
+    }
+
+    /// Whether the call of a record, which has just failed, has hung.
+    pub(super) fn has_hung(&self, pending: &ActiveDelivery, now: Monotonic) -> bool {
+        self.tenants
+            .as_ref()
+            .is_some_and(|tenants| tenants.has_hung(pending.turn, now))
     }
 
     pub(super) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {
@@ -600,14 +579,6 @@ fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
         return None;
     };
     Some(pending)
-}
-
-/// Whether a waiting record can be deferred.
-pub(super) fn can_leave(task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
-    task.can_call()
-        && task.waiting(id).is_some_and(|pending| {
-            pending.read_from.deferred_at().is_some() || cx.memory.has_room_for_deferred()
-        })
 }
 
 /// The records in the call queues of a destination.

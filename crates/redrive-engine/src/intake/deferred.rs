@@ -1,9 +1,8 @@
-//! Decides which due records are deferred, and loads and admits them when their tenants can take
-//! calls.
+//! Defers the due records that follow a deferred one of their key or
+//! [overflow](crate::dispatch::overflow), and loads and admits them when their tenants can take calls.
 
 use std::sync::Arc;
 
-use redrive_core::config::options::CommitOrder;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
@@ -15,11 +14,12 @@ use redrive_core::state::deferred::{DeferredLoad, LoadFrom, Section};
 use redrive_core::time::Timestamp;
 
 use super::decode::{self, Admission};
-use super::{Arrival, key_queues, source_limit};
+use super::{Arrival, source_limit};
 use crate::context::Context;
 use crate::deferral::{Deferral, END, Found, LoadBudget, Loaded, Obstacle};
 use crate::delivery::{Disposition, ReadFrom, TaskId};
 use crate::dispatch::Dispatcher;
+use crate::dispatch::overflow::Waiter;
 use crate::lane::LaneState;
 use crate::ordering::slot_holders;
 use crate::output::Output;
@@ -40,23 +40,12 @@ pub(super) fn check_source_record(
     let deferral = &task.deferral;
     let offset = input::offset(envelope);
     let follows = |key| deferral.last_deferred_before(key, offset).is_some();
-    let turns = &dispatcher.turns;
-    // In this order, a record that waits for its turn keeps the lane from reaching other topics.
-    let delays_commits = || {
-        task.commit_order == CommitOrder::Partition
-            && cx.policy.topics_take_turns()
-            && deferral.has_head(tenant)
-    };
-    let queues = || {
-        turns.is_out_of_turn(task, tenant, envelope, cx)
-            || key_queues::crowds_out_others(task, envelope, cx)
-            || delays_commits()
-    };
+    let waiter = Waiter::Source(tenant, envelope);
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()
         || source_limit::awaits_turn(task, envelope, cx)
         || matches!(admission, Admission::Deliver { .. })
-            && turns.defers(&task.deferral, tenant, queues, cx);
+            && dispatcher.decide(task, waiter, cx).defers();
     if !is_deferred {
         return source_limit::reject_overtaken(task, admission, cx);
     }
@@ -78,10 +67,10 @@ pub(super) fn check_redelivery(
         return admission;
     };
     let order = &cx.policy.order;
-    let turns = &dispatcher.turns;
+    let waiter = Waiter::Redelivery(tenant);
     let follows = |key| task.deferral.has_key_in(key, Section::Front);
     let must_wait = order.key_of(&envelope).is_some_and(follows)
-        || turns.defers(&task.deferral, tenant, || false, cx);
+        || dispatcher.decide(task, waiter, cx).defers();
     // Behind the owner of its key, it is stored only after that one, or it would overtake it.
     if must_wait
         && !job::is_open(&envelope)

@@ -10,7 +10,7 @@ use redrive_core::record::position::TopicName;
 use redrive_core::worker::batch::OutcomeScope;
 use redrive_core::worker::event::Delivery;
 use redrive_core::worker::waiting::{WaitPlace, WaitReason};
-use redrive_engine::Output;
+use redrive_engine::{Output, Router};
 
 use super::{
     MS, SECOND, check_end, compile, empty_plan, latency_seed, micros, record, run_until, source,
@@ -31,12 +31,19 @@ const SUCCEEDS: &str = "succeeds";
 const HANGS: &str = "hangs";
 const FAILS: &str = "fails";
 const IS_THROTTLED: &str = "is throttled";
+const IS_FAST: &str = "is fast";
+/// These two have a route to a second server.
+const IS_REFUSED: &str = "other server: refuses";
+const GETS_NO_RESPONSE: &str = "other server: hangs";
 
 struct Handler {
     timeout: Duration,
     /// The delays of the records whose value is the time when they were written.
     delays: Vec<u64>,
     calls: usize,
+    /// The deferred records that were read again.
+    loaded: usize,
+    servers: usize,
 }
 
 impl Script for Handler {
@@ -47,7 +54,9 @@ impl Script for Handler {
         let value = records[0].envelope.value.as_ref().unwrap();
         let (outcome, takes) = match str::from_utf8(value).unwrap() {
             SUCCEEDS => (Outcome::Done(Vec::new()), usual),
-            HANGS => (failed(Cause::TimedOut, None), self.timeout),
+            IS_FAST => (Outcome::Done(Vec::new()), Duration::from_millis(1)),
+            IS_REFUSED => (failed(Cause::NotSent, None), Duration::from_millis(1)),
+            HANGS | GETS_NO_RESPONSE => (failed(Cause::TimedOut, None), self.timeout),
             FAILS => (failed(Cause::status(500), None), usual),
             IS_THROTTLED => (failed(Cause::status(429), hour), usual),
             written_at => {
@@ -63,7 +72,18 @@ impl Script for Handler {
         }
     }
 
-    fn observe(&mut self, _: &Output) {}
+    fn observe(&mut self, output: &Output) {
+        if let Output::LoadDeferred(load) = output {
+            self.loaded += load.offsets.len();
+        }
+    }
+
+    fn routing(&self) -> Option<(usize, Router)> {
+        let router: Router = Box::new(|record| {
+            usize::from(record.value.as_ref().unwrap().starts_with(b"other server"))
+        });
+        Some((self.servers, router))
+    }
 }
 
 struct Pipeline {
@@ -73,6 +93,10 @@ struct Pipeline {
 
 impl Pipeline {
     fn start(settings: &str) -> Self {
+        Self::with_servers(settings, 1)
+    }
+
+    fn with_servers(settings: &str, servers: usize) -> Self {
         let mut policy = compile(&format!(
             "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
              [pipeline.orders]\nsources = ['db.*']\nstart = 'earliest'\nretry.tiers = ['10m']\n\
@@ -83,6 +107,8 @@ impl Pipeline {
             timeout: policy.handler_timeout,
             delays: Vec::new(),
             calls: 0,
+            loaded: 0,
+            servers,
         }));
         let plan = empty_plan(policy, 0, 1, TASKS);
         let mut world = start(plan, handler.clone(), usize::MAX, latency_seed());
@@ -226,8 +252,59 @@ fn the_failures_of_some_records_do_not_stop_their_topic() {
     pipeline.assert_prompt(BUSY, 5, SECOND);
 }
 
+#[test]
+fn a_server_that_is_down_holds_up_no_record_of_another() {
+    let mut pipeline = Pipeline::with_servers("", 2);
+    (0..2_000).for_each(|key| pipeline.write(BUSY, key, IS_REFUSED));
+    pipeline.assert_prompt(BUSY, 5, 3 * SECOND);
+    pipeline.assert_prompt(QUIET, 5, SECOND);
+}
+
+#[test]
+fn the_responses_of_another_server_to_another_topic_do_not_hide_an_outage() {
+    for value in [IS_REFUSED, GETS_NO_RESPONSE] {
+        let mut pipeline = Pipeline::with_servers("handler.http.timeout = '2s'", 2);
+        (0..1_000).for_each(|key| pipeline.write(BUSY, key, value));
+        for key in 0..100 {
+            pipeline.write(QUIET, key, SUCCEEDS);
+            pipeline.wait(50 * MS);
+        }
+        pipeline.assert_prompt(BUSY, 5, SECOND);
+    }
+}
+
+#[test]
+fn a_server_that_hangs_holds_up_the_records_of_another_for_one_timeout() {
+    let mut pipeline = Pipeline::with_servers("handler.http.timeout = '5s'", 2);
+    (0..1_000).for_each(|key| pipeline.write(BUSY, key, GETS_NO_RESPONSE));
+    pipeline.assert_prompt(BUSY, 5, 7 * SECOND);
+    pipeline.assert_prompt(BUSY, 20, SECOND);
+}
+
+#[test]
+fn backlogs_are_read_once_if_the_handler_is_very_fast() {
+    let mut pipeline = Pipeline::start("");
+    for topic in 2..6 {
+        (0..1_500).for_each(|key| pipeline.write(topic, key, IS_FAST));
+    }
+    pipeline.assert_prompt(QUIET, 2, SECOND);
+    let handler = pipeline.handler.borrow();
+    assert_eq!((handler.calls, handler.loaded), (6_002, 0));
+}
+
 mod full {
     use super::*;
+
+    #[test]
+    fn a_topic_passes_many_long_backlogs_that_are_read_once() {
+        let mut pipeline = Pipeline::start("");
+        for topic in 2..10 {
+            (0..30_000).for_each(|key| pipeline.write(topic, key, IS_FAST));
+        }
+        pipeline.assert_prompt(QUIET, 15, 2_500 * MS);
+        let handler = pipeline.handler.borrow();
+        assert_eq!((handler.calls, handler.loaded), (240_015, 0));
+    }
 
     #[test]
     fn an_import_stays_in_its_source_topic_across_restarts() {
