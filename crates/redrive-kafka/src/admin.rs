@@ -40,6 +40,9 @@ use validation::validate_changes;
 
 /// Timeout for a new topic to appear in the metadata. This usually takes milliseconds.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
+/// The further time for each new partition. A broker creates the logs of one request before it shows
+/// the topics of the next, and a busy one has taken 30 ms for each.
+const TIMEOUT_PER_PARTITION: Duration = Duration::from_millis(100);
 
 /// Topics are missing or misconfigured, so redrive cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -187,12 +190,21 @@ pub fn add_partitions(topology: &Topology) -> Result<(), AdminError> {
     }
 }
 
+/// How long the brokers may take to show the changes of `plan`.
+fn metadata_timeout(plan: &TopicPlan) -> Duration {
+    let created: usize = plan.creations().values().map(|new| new.partitions).sum();
+    let grown: usize = plan.growths().values().sum();
+    let partitions = u32::try_from(created + grown).unwrap_or(u32::MAX);
+    METADATA_TIMEOUT + TIMEOUT_PER_PARTITION * partitions
+}
+
 /// Waits until the metadata shows the changes of `plan`, and checks the settings of the new topics.
 fn await_changes(
     brokers: &Brokers,
     topology: &Topology,
     plan: &TopicPlan,
 ) -> Result<(), AdminError> {
+    let timeout = metadata_timeout(plan);
     let clock = MonotonicTimer::start();
     loop {
         let ClusterInspection {
@@ -236,10 +248,10 @@ fn await_changes(
         if open.is_empty() {
             return Ok(());
         }
-        if clock.remaining_of(METADATA_TIMEOUT).is_none() {
+        if clock.remaining_of(timeout).is_none() {
             return Err(AdminError::NotSeen {
                 topics: open.join(", "),
-                seconds: METADATA_TIMEOUT.as_secs(),
+                seconds: timeout.as_secs(),
             });
         }
         thread::sleep(Duration::from_millis(100));

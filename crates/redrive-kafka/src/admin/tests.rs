@@ -44,6 +44,7 @@ fn apply_executes_the_whole_plan() {
     let first = plan(&topology).unwrap();
     assert_eq!(first.verdict(), PlanVerdict::Changes, "{:?}", steps(&first));
     assert_eq!(plan(&topology).unwrap(), first, "planning changes nothing");
+    assert!(metadata_timeout(&first) > METADATA_TIMEOUT);
 
     apply(&topology, &first).unwrap();
 
@@ -54,6 +55,7 @@ fn apply_executes_the_whole_plan() {
         "{:?}",
         steps(&second)
     );
+    assert_eq!(metadata_timeout(&second), METADATA_TIMEOUT);
     let (own, shared) = second.steps()[2..].split_last_chunk::<3>().unwrap();
     assert!(
         own.iter()
