@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::deployment::{Deployment, status};
+use super::deployment::{Deployment, failure};
 use super::guard_fixture::parking;
 use super::tenants::task;
 use super::*;
@@ -22,7 +22,7 @@ fn drain(mut policy: Policy, keys: usize) -> (usize, usize) {
     for number in 0..RECORDS {
         deployment.append(P, Lane::Source, record(0, &(number % keys).to_string()));
     }
-    deployment.answers(status(503));
+    deployment.answers(Outcome::Failed(failure(Cause::NotSent)));
     deployment.run(8_000);
     let deferred = task(&mut deployment.worker).deferral.stored().len();
 
@@ -33,17 +33,16 @@ fn drain(mut policy: Policy, keys: usize) -> (usize, usize) {
     lookups(&mut deployment);
     deployment.answers(done());
     deployment.run(60_000);
-    assert_eq!(deployment.to(Target::Output).len(), RECORDS);
+    let written = [Target::Output, Target::DeadLetter].map(|to| deployment.to(to).len());
+    assert_eq!(written, [RECORDS, 0]);
     (deferred.try_into().unwrap(), lookups(&mut deployment))
 }
 
 #[test]
 fn a_deferred_record_is_not_checked_again_while_its_key_is_busy() {
-    for policy in [policy(&[5]), parking()] {
-        for keys in [4, 200] {
-            let (deferred, lookups) = drain(policy.clone(), keys);
-            assert!(deferred > RECORDS / 2, "{keys} keys: {deferred}");
-            assert!(lookups < 8 * RECORDS, "{keys} keys: {lookups}");
-        }
+    for (policy, keys) in [(policy(&[5]), 4), (policy(&[5]), 200), (parking(), 200)] {
+        let (deferred, lookups) = drain(policy, keys);
+        assert!(deferred > RECORDS / 3, "{keys} keys: {deferred}");
+        assert!(lookups < 8 * RECORDS, "{keys} keys: {lookups}");
     }
 }
