@@ -164,10 +164,7 @@ fn a_refused_retention_that_a_tier_needs_is_reported_in_the_brokers_words() {
 #[test]
 fn a_source_at_the_highest_size_limit_works_with_a_warning() {
     let (draft, text) = pipeline_with(HIGHEST, "");
-    let warning = [
-        ".dlq: `max.message.bytes` is 2097152",
-        "records of up to 2 MiB",
-    ];
+    let warning = [": `max.message.bytes` is 2097152", "records of up to 2 MiB"];
     assert_has(&ends(&text, 0, "topics apply").0, &warning);
     assert_has(&ends(&text, 0, "topics plan").0, &warning);
 

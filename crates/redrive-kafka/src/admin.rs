@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::client::error::AdminError;
+use crate::client::offsets::{Place, places};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::concurrent;
 use crate::drained::Drained;
@@ -152,7 +153,9 @@ pub fn apply(topology: &Topology, plan: &TopicPlan) -> Result<(), AdminError> {
     for (raise, response) in plan.raises().iter().zip(responses) {
         response.map_err(|refusal| validation::error(&raise.topic, &[refusal]))?;
     }
-    await_changes(&brokers, topology, plan)
+    await_changes(&brokers, topology, plan)?;
+    brokers.await_leaders(&changed_places(plan), metadata_timeout(plan));
+    Ok(())
 }
 
 /// Returns the topics of redrive that have fewer partitions than their source, each with that count.
@@ -190,11 +193,19 @@ pub fn add_partitions(topology: &Topology) -> Result<(), AdminError> {
     }
 }
 
+/// The partitions of the topics that `plan` creates or grows.
+fn changed_places(plan: &TopicPlan) -> Vec<Place> {
+    let created = plan.creations().into_iter();
+    let created = created.map(|(topic, new)| (topic, new.partitions));
+    created
+        .chain(plan.growths())
+        .flat_map(|(topic, count)| places(&TopicName::new(topic), count))
+        .collect()
+}
+
 /// How long the brokers may take to show the changes of `plan`.
 fn metadata_timeout(plan: &TopicPlan) -> Duration {
-    let created: usize = plan.creations().values().map(|new| new.partitions).sum();
-    let grown: usize = plan.growths().values().sum();
-    let partitions = u32::try_from(created + grown).unwrap_or(u32::MAX);
+    let partitions = u32::try_from(changed_places(plan).len()).unwrap_or(u32::MAX);
     METADATA_TIMEOUT + TIMEOUT_PER_PARTITION * partitions
 }
 

@@ -242,6 +242,14 @@ impl Brokers {
         }
     }
 
+    /// Waits until the leaders serve these partitions, or `within` has passed. A failure is left to
+    /// their readers and writers, since the partitions exist.
+    pub(super) fn await_leaders(&self, places: &[offsets::Place], within: Duration) {
+        if let Err(error) = offsets::all_logs(&self.listener, places, within) {
+            tracing::debug!(%error, "a new partition has no leader yet");
+        }
+    }
+
     /// Returns an upper bound of the group's lag on a topic. Transaction markers are included.
     pub(super) fn waiting(
         &self,

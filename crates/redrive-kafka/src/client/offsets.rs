@@ -15,7 +15,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::client::round_trip::is_unanswered;
+use crate::client::error::is_refusal;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::worker::copier::StoredOffset;
@@ -170,26 +170,37 @@ pub(crate) fn logs(
     Ok(starts.into_iter().filter_map(range).collect())
 }
 
-/// Like [`log()`], for each of the first `count` partitions of a topic.
+/// Like [`logs`], but fails unless each partition has its offsets. Retries, because the metadata names a
+/// leader before that broker serves the partition.
+pub(crate) fn all_logs(
+    client: &BaseConsumer<impl ConsumerContext>,
+    places: &[Place],
+    within: Duration,
+) -> KafkaResult<BTreeMap<Place, Range<Offset>>> {
+    let clock = MonotonicTimer::start();
+    loop {
+        let error = match logs(client, places, within) {
+            Ok(found) if found.len() == places.len() => return Ok(found),
+            Ok(_) => KafkaError::MetadataFetch(RDKafkaErrorCode::OffsetNotAvailable),
+            Err(error) => error,
+        };
+        if is_refusal(&error) || clock.elapsed() + BACKOFF >= within {
+            return Err(error);
+        }
+        thread::sleep(BACKOFF);
+    }
+}
+
+/// Like [`all_logs`], for the first `count` partitions of a topic.
 pub(crate) fn logs_in(
     client: &BaseConsumer<impl ConsumerContext>,
     topic: &TopicName,
     count: usize,
     within: Duration,
 ) -> KafkaResult<BTreeMap<Partition, Range<Offset>>> {
-    let places = Vec::from_iter(places(topic, count));
-    let mut found = match logs(client, &places, within) {
-        Err(error) if is_unanswered(&error) => return Err(error),
-        // After an internal retry, librdkafka reports the errors of the first attempt.
-        found => found.unwrap_or_default(),
-    };
-    let range = |place: &Place| -> KafkaResult<_> {
-        match found.remove(place) {
-            Some(range) => Ok((place.1, range)),
-            None => Ok((place.1, log(client, topic, place.1, within)?)),
-        }
-    };
-    places.iter().map(range).collect()
+    let found = all_logs(client, &Vec::from_iter(places(topic, count)), within)?;
+    let logs = found.into_iter();
+    Ok(logs.map(|((_, partition), log)| (partition, log)).collect())
 }
 
 /// The offsets at a time, or at one end of the logs.
