@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::io::{self, Write as _};
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -15,6 +16,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 #[cfg(feature = "fail-points")]
 use crate::cli::fail_points::arm_fail_points;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::progress::Progress;
 use crate::runtime::{Ended, RunError};
 use redrive_core::operator::control::LONGEST_NAME;
 use redrive_ops::failure::FailureKind;
@@ -52,6 +54,7 @@ mod pause;
 mod pending;
 mod per_pipeline;
 mod pipeline_arg;
+mod progress;
 mod repair;
 mod response;
 mod resume;
@@ -182,10 +185,21 @@ pub fn run_cli() -> ExitCode {
     {
         return report_error(&BadInput::InitWithFile.into());
     }
+    let is_server = matches!(
+        command,
+        CliCommand::Run(_) | CliCommand::Page(_) | CliCommand::Dev(_)
+    );
+    let _progress = (!is_server).then(|| Progress::start(command_name(&matches)));
     match dispatch(file.as_deref(), &command) {
         Ok(code) => code,
         Err(error) => report_error(&error),
     }
+}
+
+/// Like `dlq groups`.
+fn command_name(matches: &ArgMatches) -> String {
+    let path = iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    Vec::from_iter(path.map(|(name, _)| name)).join(" ")
 }
 
 /// Lets every flag with a list of values, such as `--output`, take them in any letter case.
@@ -218,7 +232,7 @@ fn dispatch(file: Option<&Path>, command: &CliCommand) -> anyhow::Result<ExitCod
     let named = || file.ok_or(BadInput::NoFile);
     let topology = || anyhow::Ok(Topology::load(named()?, &Process)?);
     let flag = FileFlag(file);
-    let out = &mut escaped::Escaped(io::stdout());
+    let out = &mut escaped::Escaped(progress::stdout());
     match command {
         CliCommand::Version(args) => version::run(*args, out),
         CliCommand::Init(args) => init::run(args, out),
@@ -286,7 +300,7 @@ fn pipelines_of<'a>(
 
 /// Prints a line to stderr. Write errors are ignored so that they cannot abort a command.
 fn print_stderr(words: fmt::Arguments<'_>) {
-    let _ = writeln!(io::stderr(), "{words}");
+    let _ = writeln!(progress::stderr(), "{words}");
 }
 
 /// Prints the error and returns its exit code.

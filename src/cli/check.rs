@@ -1,6 +1,6 @@
 //! `redrive check`: compiles and summarizes a topology file without a broker.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use crate::cli::check::footprint::TopicSummary;
 use crate::cli::check::lines::Lines;
 use crate::cli::per_pipeline::PerPipeline;
 use crate::cli::pipeline_arg::{PipelineArg, all_by_default};
+use crate::cli::progress;
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::classify::Classified;
 use redrive_core::record::class::{Class, Reason, Verdict};
@@ -88,7 +89,7 @@ pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
         && let Ok(topology) = Topology::load(file, &Process)
     {
         let pipelines = args.pipeline.or_all(&topology)?;
-        explain::print(question, pipelines, args.output, &mut io::stdout().lock())?;
+        explain::print(question, pipelines, args.output, &mut progress::stdout())?;
         return Ok(ExitCode::SUCCESS);
     }
     let verdict = check(
@@ -97,8 +98,8 @@ pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
         &args.pipeline,
         &args.partitions,
         &Process,
-        &mut io::stdout().lock(),
-        &mut io::stderr().lock(),
+        &mut progress::stdout(),
+        &mut progress::stderr(),
     )?;
     Ok(match verdict {
         CheckResult::Valid => ExitCode::SUCCESS,

@@ -8,7 +8,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
 use crate::cli::escaped::Escaped;
-use crate::cli::{BadInput, code, format_error};
+use crate::cli::{BadInput, code, format_error, progress};
 use redrive_topology::model::{LogLevel, Topology};
 
 #[derive(Debug, clap::Args)]
@@ -78,7 +78,7 @@ impl LogArgs {
         };
         let (level, handle) = reload::Layer::new(filter(topology));
         let log = tracing_subscriber::registry().with(level);
-        let lines = fmt::layer().with_writer(|| Escaped(io::stderr()));
+        let lines = fmt::layer().with_writer(|| Escaped(progress::stderr()));
         match self.log_format {
             LogFormat::Text => log.with(lines.with_ansi(io::stderr().is_terminal())).init(),
             // Events have a field `target` of their own.

@@ -303,10 +303,10 @@ fn withdraw(
         let backlog = selected.releasing.get(name);
         intent.to_request(name).releasing(backlog, fate)
     };
-    let prepare = |names: &[Origin]| names.iter().map(request).collect();
     let requests = Batches {
         total: names.len(),
-        batches: &mut names.chunks(BATCH).map(prepare),
+        batch_size: BATCH,
+        requests: &mut names.iter().map(request),
     };
     ask(
         &action,

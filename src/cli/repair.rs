@@ -10,6 +10,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::output::{failure_if, print_json};
 use crate::cli::pause::PipelineRequestArgs;
+use crate::cli::print_stderr;
 use crate::runtime::clock::Clock;
 use redrive_core::text::count::counted;
 use redrive_ops::client::PipelineClient;
@@ -42,7 +43,7 @@ pub(super) fn run(
 
 fn print(report: &RepairReport, flags: &str, out: &mut dyn Write) -> io::Result<()> {
     for warning in &report.warnings {
-        writeln!(io::stderr(), "warning: not checked: {warning}")?;
+        print_stderr(format_args!("warning: not checked: {warning}"));
     }
     if report.torn.is_empty() {
         return writeln!(out, "no torn transaction was found");

@@ -18,6 +18,7 @@ use crate::cli::dev::handler::{Handler, loopback_addresses};
 use crate::cli::dev::interrupt::{Interrupt, POLL_INTERVAL};
 use crate::cli::print_stderr;
 use crate::scenario::{self, Mode, Report, Scenario};
+use redrive_telemetry::meter::Meter;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -74,8 +75,10 @@ pub(crate) fn run(args: &TestArgs, file: &Path, out: &mut dyn Write) -> Result<E
     let mut reports = Vec::new();
     // A reader that closes stdout must not turn failed scenarios into exit code 0.
     let mut printed = Ok(());
+    let meter = Meter::start(scenarios.len(), "scenarios");
     for scenario in scenarios {
         let report = run_scenario(args, scenario, &interrupt)?;
+        meter.add(1);
         printed = printed.and_then(|()| match args.output {
             OutputFormat::Json => json_line(out, &report),
             OutputFormat::Text => write!(out, "{report}"),

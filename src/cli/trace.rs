@@ -1,13 +1,10 @@
 //! `redrive trace`: prints the timeline and the verdict of each record with a key or an id.
 
-use std::fmt;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Result;
-use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use serde::Serialize;
 
 use crate::cli::context::{DlqCommonArgs, DlqContext, pipeline_name, time};
@@ -28,8 +25,7 @@ use redrive_ops::dlq::filter::time_of;
 use redrive_ops::error::DlqError;
 use redrive_ops::lag::task_list::named;
 use redrive_ops::search::{
-    self, Coverage, SearchProgress, TopicCoverage, TraceRequest, TraceSubject, TracedRecord,
-    Verdict,
+    self, Coverage, TopicCoverage, TraceRequest, TraceSubject, TracedRecord, Verdict,
 };
 use redrive_ops::sources::parse_source_topic;
 use redrive_telemetry::blocked::BlockedBy;
@@ -110,10 +106,7 @@ fn run_in(
         since: since.transpose()?,
         limit: args.limit.get(),
     };
-    let bar = progress_bar(SearchProgress::follow(&context.client));
-    let trace = search::trace(&context.client, &request);
-    bar.finish_and_clear();
-    let trace = trace?;
+    let trace = search::trace(&context.client, &request)?;
     context.warn();
     print_coverage(&trace.coverage);
     let (what, flag, text) = match &request.subject {
@@ -248,23 +241,6 @@ fn unread_topic(pipeline: &Pipeline, selected: Option<&str>, id: Option<&str>) -
     topics
         .find(|topic| !reads(pipeline, topic))
         .map(str::to_owned)
-}
-
-/// It is drawn on stderr, and only if that is a terminal.
-fn progress_bar(progress: SearchProgress) -> ProgressBar {
-    let text = move |_: &ProgressState, out: &mut dyn fmt::Write| {
-        let scan = progress.current();
-        let _ = write!(
-            out,
-            "{}  {} of {} offsets",
-            scan.topic, scan.read, scan.total
-        );
-    };
-    let style = ProgressStyle::with_template("{spinner} {elapsed}  {scan}");
-    let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
-    let bar = ProgressBar::new_spinner().with_style(style.with_key("scan", text));
-    bar.enable_steady_tick(Duration::from_millis(200));
-    bar
 }
 
 /// Only the workers know why a record waits for another topology. The verdict holds without them.

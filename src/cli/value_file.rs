@@ -6,6 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 
+use crate::cli::progress;
 use redrive_ops::error::DlqError;
 
 /// As for a line of an import. The broker's default limit is about 1 MB after compression.
@@ -13,11 +14,13 @@ const MAX_MIB: u64 = 32;
 
 /// `flag` is the option that names `path`. The path `-` is stdin.
 pub(super) fn read(flag: &str, path: &Path) -> Result<Bytes, DlqError> {
-    let value = if path == Path::new("-") {
-        limited(io::stdin())
-    } else {
-        File::open(path).and_then(limited)
-    };
+    let value = progress::while_hidden(|| {
+        if path == Path::new("-") {
+            limited(io::stdin())
+        } else {
+            File::open(path).and_then(limited)
+        }
+    });
     value.map_err(|error| {
         DlqError::Input(format!(
             "cannot read `{}`: {error}\nhint: {flag} takes a file with one record value, or `-` for standard input",

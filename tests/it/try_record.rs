@@ -2,6 +2,7 @@
 
 mod consumer;
 mod fields;
+mod progress;
 mod strict;
 mod topics;
 mod unwrap;

@@ -16,6 +16,7 @@ pub(crate) mod key_heads;
 mod key_tasks;
 mod no_call;
 mod payload_ref;
+pub mod prepared_changes;
 pub mod record_reader;
 pub mod replay;
 pub mod select;

@@ -86,19 +86,44 @@ impl From<DlqError> for PrepareError {
 
 /// What sending some requests would do.
 #[derive(Debug)]
-pub struct RequestPreview<'a> {
+pub struct RequestPreview {
     /// Those with an obstacle come first, and then those that are maybe overtaken.
-    pub requests: Vec<&'a PreparedRequest>,
+    pub listed: Vec<PreparedRequest>,
+    pub matched: usize,
     /// The number of requests with an obstacle.
     pub refused: usize,
+    pub released: Option<ReleasedKeys>,
+    /// Of the records behind the released keys.
+    pub fate: BacklogFate,
 }
 
-impl<'a> RequestPreview<'a> {
-    pub fn of(requests: &'a [PreparedRequest]) -> Self {
-        let mut requests = Vec::from_iter(requests);
-        requests.sort_by_key(|request| (request.obstacle.is_none(), !request.is_maybe_overtaken));
-        let refused = requests.partition_point(|request| request.obstacle.is_some());
-        Self { requests, refused }
+impl RequestPreview {
+    /// Counts all requests, and keeps only `max_listed` of them.
+    pub fn of(requests: impl Iterator<Item = PreparedRequest>, max_listed: usize) -> Self {
+        let rank =
+            |request: &PreparedRequest| (request.obstacle.is_none(), !request.is_maybe_overtaken);
+        let mut preview = Self {
+            listed: Vec::new(),
+            matched: 0,
+            refused: 0,
+            released: None,
+            fate: BacklogFate::Handled,
+        };
+        for request in requests {
+            preview.matched += 1;
+            preview.refused += usize::from(request.obstacle.is_some());
+            if let Some(records) = request.releases {
+                let released = preview.released.get_or_insert_default();
+                released.keys += 1;
+                released.records += records;
+                preview.fate = request.backlog_fate();
+            }
+            let listed = &mut preview.listed;
+            let place = listed.partition_point(|other| rank(other) <= rank(&request));
+            listed.insert(place, request);
+            listed.truncate(max_listed);
+        }
+        preview
     }
 }
 
@@ -361,6 +386,27 @@ mod tests {
         };
         let outcomes = sequence.send(&[request], || Ok(vec![outcome]));
         outcomes.unwrap().remove(0)
+    }
+
+    #[test]
+    fn a_preview_counts_all_requests_and_lists_the_refused_ones_first() {
+        let request = |number: usize| PreparedRequest {
+            subject: number.to_string(),
+            obstacle: (number == 90).then(|| "is claimed".to_owned()),
+            releases: (number < 2).then_some(5),
+            is_maybe_overtaken: number == 50,
+            task: Partition(0),
+            command: Command::Pause,
+            then: None,
+        };
+        let preview = RequestPreview::of((0..100).map(request), 4);
+        let listed = preview
+            .listed
+            .iter()
+            .map(|request| request.subject.as_str());
+        assert_eq!(Vec::from_iter(listed), ["90", "50", "0", "1"]);
+        assert_eq!((preview.matched, preview.refused), (100, 1));
+        assert_eq!(preview.released, ReleasedKeys::of([5, 5].into_iter()));
     }
 
     #[test]

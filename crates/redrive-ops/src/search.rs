@@ -39,7 +39,6 @@ use redrive_core::redact::{Redacted, Redaction, Redactor};
 use redrive_core::state::deferred::{DeferredEntry, read_body};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
-use redrive_kafka::reader::scan::{Scan, ScanProgress};
 
 mod coverage;
 mod evidence;
@@ -136,24 +135,6 @@ pub enum Verdict {
     Dead,
     /// Kafka does not show what happened to it.
     Unknown,
-}
-
-/// Lets another thread follow a search.
-#[derive(Clone, Debug)]
-pub struct SearchProgress(Scan);
-
-impl SearchProgress {
-    /// Follows all further reads of the client, and gives them no time limit.
-    pub fn follow(client: &PipelineClient) -> Self {
-        let scan = Scan::default();
-        client.set_scan(scan.clone());
-        Self(scan)
-    }
-
-    /// How far the latest read has come.
-    pub fn current(&self) -> ScanProgress {
-        self.0.progress()
-    }
 }
 
 struct Search<'a> {

@@ -27,6 +27,7 @@ pub mod event;
 pub mod failure_log;
 mod guard;
 pub mod latency;
+pub mod meter;
 pub mod metrics;
 pub mod notice;
 mod series;

@@ -280,7 +280,7 @@ order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m"
             &[],
             &FakeEnvironment(FORGETS),
             &mut printed,
-            &mut io::stderr(),
+            &mut std::io::stderr(),
         )
         .unwrap();
         let printed = String::from_utf8(printed).unwrap();

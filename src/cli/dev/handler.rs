@@ -12,7 +12,7 @@ use url::{Host, Url};
 use super::InvalidInput;
 use super::interrupt::{Interrupt, POLL_INTERVAL};
 use super::process_group::ProcessGroup;
-use crate::cli::print_stderr;
+use crate::cli::{print_stderr, progress};
 use redrive_topology::model::{HandlerSpec, Pipeline};
 
 /// A connection to the loopback interface takes far less.
@@ -72,6 +72,7 @@ impl Handler {
     }
 
     fn spawn(&mut self, command: &mut Command) -> Result<(), InvalidInput> {
+        progress::share_terminal();
         let process = ProcessGroup::spawn(command.stdout(io::stderr()));
         let program = command.get_program();
         self.process = Some(process.map_err(|error| {

@@ -5,7 +5,6 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::cli::args::RequestArgs;
@@ -25,6 +24,7 @@ use redrive_ops::request::{
     self, BacklogFate, BatchSequence, PrepareError, PreparedRequest, ReleasedKeys, RequestOutcome,
     RequestPreview, tally,
 };
+use redrive_telemetry::meter::Meter;
 use redrive_topology::duration;
 
 /// Maximum number of records listed in text output.
@@ -81,7 +81,8 @@ pub(super) struct CloseArgs {
 pub(in crate::cli) struct Batches<'a> {
     /// The number of requests, including version skips.
     pub(in crate::cli) total: usize,
-    pub(in crate::cli) batches: &'a mut dyn Iterator<Item = Vec<PreparedRequest>>,
+    pub(in crate::cli) batch_size: usize,
+    pub(in crate::cli) requests: &'a mut dyn Iterator<Item = PreparedRequest>,
 }
 
 fn claim_for(lease: &str) -> Result<CaseChange, &'static str> {
@@ -136,20 +137,18 @@ pub(super) fn run(
         all: args.all,
         claim_version: args.claim_version,
     };
-    let requests =
+    let changes =
         prepare_changes(&context.client, what, &selection, actor).map_err(not_prepared)?;
     let action = AuditAction {
         actor,
         what: what.word().to_owned(),
         filter: terms.words(&context.client.redactor()),
     };
-    // Version skips are sorted within a batch, so all requests are in one.
     let requests = Batches {
-        total: requests
-            .iter()
-            .map(|request| 1 + usize::from(request.skips()))
-            .sum(),
-        batches: &mut std::iter::once(requests),
+        total: changes.request_count(),
+        // Version skips are sorted within a batch, so all requests are in one.
+        batch_size: usize::MAX,
+        requests: &mut changes.into_requests(),
     };
     ask(
         &action,
@@ -174,7 +173,11 @@ pub(in crate::cli) fn not_prepared(error: PrepareError) -> DlqError {
 /// current state. The exit code is 0 if all requests were applied.
 pub(in crate::cli) fn ask(
     action: &AuditAction<'_>,
-    Batches { total, batches }: Batches<'_>,
+    Batches {
+        total,
+        batch_size,
+        requests,
+    }: Batches<'_>,
     yes: bool,
     status_command: &str,
     context: &DlqContext,
@@ -184,29 +187,26 @@ pub(in crate::cli) fn ask(
         return if total == 0 {
             Err(context.nothing("record", status_command))
         } else {
-            print_dry_run(action, batches, context, out)
+            print_dry_run(action, requests, context, out)
         };
     }
-    let bar = progress_bar(action, total);
+    let meter = Meter::start(total, "responses");
     let client = &context.client;
     let mut results = BTreeMap::<&str, u64>::new();
     let mut listed = Vec::new();
     let mut queued = Vec::new();
     let mut sequence = BatchSequence::default();
+    let mut requests = requests.peekable();
     // An empty batch is refused, and that is audited.
-    let first = batches.next().unwrap_or_default();
-    for requests in std::iter::once(first).chain(batches) {
-        let progress = |count| bar.inc(u64::try_from(count).unwrap_or_default());
-        let responses = sequence.send(&requests, || {
-            request::send(client, action, &requests, progress)
-        });
-        let responses = responses.inspect_err(|_| bar.finish_and_clear())?;
+    loop {
+        let batch = Vec::from_iter(requests.by_ref().take(batch_size));
+        let responses = sequence.send(&batch, || {
+            request::send(client, action, &batch, |count| meter.add(count))
+        })?;
         if context.is_json() {
-            bar.suspend(|| {
-                responses
-                    .iter()
-                    .try_for_each(|response| json_line(out, response))
-            })?;
+            for response in &responses {
+                json_line(out, response)?;
+            }
         }
         for (result, count) in tally(&responses) {
             *results.entry(result).or_default() += count;
@@ -219,8 +219,10 @@ pub(in crate::cli) fn ask(
         listed.extend(responses);
         listed.sort_by_key(RequestOutcome::is_applied);
         listed.truncate(MAX_LISTED);
+        if requests.peek().is_none() {
+            break;
+        }
     }
-    bar.finish_and_clear();
     if !context.is_json() {
         let to_row = |response: &RequestOutcome| {
             vec![
@@ -259,17 +261,9 @@ fn in_words(result: &str) -> &str {
     }
 }
 
-/// A bar that counts responses. It is drawn on stderr, and only if that is a terminal.
-fn progress_bar(action: &AuditAction<'_>, total: usize) -> ProgressBar {
-    let style = ProgressStyle::with_template("{msg} {bar:30} {human_pos}/{human_len}  {elapsed}");
-    ProgressBar::new(total.try_into().unwrap_or(u64::MAX))
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-        .with_message(action.what.clone())
-}
-
 fn print_dry_run(
     action: &AuditAction<'_>,
-    batches: &mut dyn Iterator<Item = Vec<PreparedRequest>>,
+    requests: &mut dyn Iterator<Item = PreparedRequest>,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
@@ -287,29 +281,18 @@ fn print_dry_run(
                 "backlog": backlog,
             })
         };
-        batches
-            .flatten()
-            .try_for_each(|request| json_line(out, &line(&request)))?;
+        for request in requests {
+            json_line(out, &line(&request))?;
+        }
         return Ok(ExitCode::SUCCESS);
     }
-    let mut listed = Vec::new();
-    let mut all = 0;
-    let mut refused = 0;
-    let mut held = Vec::new();
-    let mut fate = BacklogFate::Handled;
-    for requests in batches {
-        let preview = RequestPreview::of(&requests);
-        all += requests.len();
-        refused += preview.refused;
-        for request in &requests {
-            if let Some(records) = request.releases {
-                held.push(records);
-                fate = request.backlog_fate();
-            }
-        }
-        let room = MAX_LISTED - listed.len();
-        listed.extend(preview.requests.into_iter().take(room).cloned());
-    }
+    let RequestPreview {
+        listed,
+        matched,
+        refused,
+        released,
+        fate,
+    } = RequestPreview::of(requests, MAX_LISTED);
     let to_row = |request: &PreparedRequest| {
         let why = request
             .obstacle
@@ -339,9 +322,9 @@ fn print_dry_run(
     writeln!(
         out,
         "{what}: {} would be applied, {refused} refused  (by {by})",
-        all - refused
+        matched - refused
     )?;
-    if let Some(ReleasedKeys { keys, records }) = ReleasedKeys::of(held.into_iter()) {
+    if let Some(ReleasedKeys { keys, records }) = released {
         let then = match fate {
             BacklogFate::Handled => "follow",
             BacklogFate::DeadLetters => "be dead-lettered without calls",

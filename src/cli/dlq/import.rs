@@ -14,7 +14,7 @@ use crate::cli::context::{DlqContext, counts, is_pipeline_name, json_line, pipel
 use crate::cli::dlq::jobs::left_out;
 use crate::cli::fields::Fields;
 use crate::cli::output::failure_if;
-use crate::cli::print_stderr;
+use crate::cli::{print_stderr, progress};
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::Redacted;
@@ -92,7 +92,9 @@ pub(super) fn from_file(
         |error| DlqError::Input(format!("`{}` cannot be read: {error}", path.display()));
     // The input is read twice, so a pipe has to be buffered.
     let kept = match path.to_str() {
-        Some("-") => Some(buffer_stream(io::stdin().lock())?),
+        Some("-") => Some(progress::while_hidden(|| {
+            buffer_stream(io::stdin().lock())
+        })?),
         _ if path.is_file() => None,
         _ => Some(buffer_stream(BufReader::new(
             File::open(path).map_err(unreadable)?,

@@ -14,6 +14,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::problems;
 use crate::cli::lag::stops::StoppedKeyNames;
 use crate::cli::pipeline_arg::{PipelineArg, all_by_default};
+use crate::cli::progress;
 use crate::runtime::clock::Clock;
 use redrive_core::time::Timestamp;
 use redrive_ops::lag::cache::HeartbeatCache;
@@ -117,6 +118,8 @@ pub(crate) fn show(
                 )
             }
         };
+        // The pause between two refreshes is not work.
+        progress::stop();
         writeln!(out, "{text}")?;
         if !args.watch {
             let codes = lag.pipelines.iter().map(|pipeline| pipeline.exit_code);

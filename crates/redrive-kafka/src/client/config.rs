@@ -290,7 +290,8 @@ pub(crate) fn range_consumer(
         config.set("isolation.level", "read_uncommitted");
     }
     let config = with_role(config, kafka, pipeline, "range-consumer");
-    Layers(config).compressed_fetch(kafka, 256 << 10).0
+    // A fetch of this size can have 15,000 entries of the cases topic, which take 10 MB in the queue.
+    Layers(config).compressed_fetch(kafka, 128 << 10).0
 }
 
 /// Like [`state_consumer`], for entries that are known to be committed. Does not wait for earlier

@@ -68,6 +68,11 @@ impl Span {
         self
     }
 
+    /// The number of unread offsets.
+    pub(crate) fn offsets(&self) -> u64 {
+        self.unread.end.since(self.unread.start)
+    }
+
     fn advance(&mut self, next: Offset) {
         self.unread.start = self.unread.start.max(next);
         self.starts_at_log_start = false;

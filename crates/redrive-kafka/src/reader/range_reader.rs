@@ -26,12 +26,14 @@ use crate::client::round_trip::{self, MEASURE_TIMEOUT};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::drained::Drained;
 use crate::reader::cursor::{Cursor, Span, Step};
+use crate::reader::fan_out::FanOut;
 use crate::reader::progress::GroupOffsets;
 use crate::reader::scan::Scan;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicId, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Timestamp;
+use redrive_telemetry::meter::Meter;
 use redrive_topology::model::{Kafka, Pipeline, Tier};
 
 /// Timeout of one request. The first request also has to connect.
@@ -626,53 +628,79 @@ pub(crate) fn read_spans(
     (scan, ending): (&Scan, &CancelFlag),
     each: &mut dyn FnMut(&BorrowedMessage<'_>) -> ControlFlow<Stop>,
 ) -> Result<(), OpsError> {
-    let unread = |cursor: &Cursor| -> u64 {
-        cursor
-            .unread()
-            .map(|range| range.end.since(range.start))
-            .sum()
+    let unread = |cursor: &Cursor, fan_out: &FanOut| {
+        let open = cursor.unread().map(|range| range.end.since(range.start));
+        open.sum::<u64>() + fan_out.unread()
     };
-    let mut cursor =
-        Cursor::open(consumer, spans).map_err(|error| unreachable(consumer, &error))?;
-    let total = unread(&cursor);
-    let report = |cursor: &Cursor| scan.advance(total.saturating_sub(unread(cursor)));
+    let failed = |error: KafkaError| unreachable(consumer, &error);
+    let mut fan_out = FanOut::new(spans);
+    let total = fan_out.unread();
+    let mut cursor = Cursor::open(consumer, fan_out.admit(0)).map_err(failed)?;
+    let meter = Meter::start(total, format!("offsets of {topic}"));
+    let report = |cursor: &Cursor, fan_out: &FanOut| {
+        let read = total.saturating_sub(unread(cursor, fan_out));
+        meter.set(read);
+        scan.advance(read)
+    };
     scan.begin(topic, total);
-    report(&cursor)?;
+    report(&cursor, &fan_out)?;
     let mut records = 0_u64;
+    let mut is_flowing = false;
     while !cursor.is_done() {
-        match cursor.step(consumer, PAUSE * 5) {
+        // A poll that does not wait shows where the records of a fetch end.
+        let wait = if is_flowing {
+            Duration::ZERO
+        } else {
+            PAUSE * 5
+        };
+        let step = cursor.step(consumer, wait);
+        is_flowing = matches!(step, Ok(Step::Record(_))) && !fan_out.is_done();
+        match step {
             Ok(Step::Record(found)) => {
+                let partition = Partition(found.partition());
+                fan_out.on_record(partition);
                 match each(&found) {
                     ControlFlow::Continue(()) => {}
                     ControlFlow::Break(Stop::All) => return Ok(()),
                     ControlFlow::Break(Stop::Partition) => {
-                        cursor.close(consumer, &(topic.clone(), Partition(found.partition())));
+                        cursor.close(consumer, &(topic.clone(), partition));
                     }
                 }
                 records += 1;
                 if records.is_multiple_of(REPORT_EVERY) {
-                    report(&cursor)?;
+                    report(&cursor, &fan_out)?;
                 }
             }
-            Ok(Step::Ended(_)) => {}
+            Ok(Step::Ended(places)) => places.iter().for_each(|_| fan_out.on_end()),
             Ok(Step::Short(place)) => drop(cursor.close(consumer, &place)),
             Ok(Step::Idle(error)) => {
+                fan_out.on_pause();
                 check(consumer, topic, error)?;
-                report(&cursor)?;
+                report(&cursor, &fan_out)?;
             }
             Err(error) => {
                 check(consumer, topic, Some(error.clone()))?;
-                return Err(unreachable(consumer, &error).into());
+                return Err(failed(error).into());
+            }
+        }
+        if !fan_out.is_done() && (!is_flowing || cursor.is_done()) {
+            // The last offset of a range is usually a transaction marker.
+            let open = cursor
+                .unread()
+                .filter(|range| range.start.next() < range.end);
+            let admitted = fan_out.admit(open.count());
+            if !admitted.is_empty() {
+                cursor.add(consumer, admitted).map_err(failed)?;
             }
         }
         // After the poll, so that a short read can succeed during a shutdown.
         let gives_up = ending.is_cancelled() || cursor.silence() >= RECORD_TIMEOUT;
         if gives_up && !cursor.is_done() {
             let timed_out = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
-            return Err(unreachable(consumer, &timed_out).into());
+            return Err(failed(timed_out).into());
         }
     }
-    report(&cursor)
+    report(&cursor, &fan_out)
 }
 
 /// After a poll without a record, fails if waiting longer would not help.

@@ -4,23 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::audit::Actor;
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::digest::Digest;
 use crate::dlq::filter::{Filter, FilterArgs};
-use crate::dlq::key_heads::{Head, KeyHeads};
+use crate::dlq::key_heads::KeyHeads;
+use crate::dlq::prepared_changes::{PreparedChanges, SelectedCase};
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::plan::Replayer;
 use crate::dlq::select::{CaseReader, NamedCases, stopping};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
-use crate::request::{BacklogFate, PrepareError, PreparedRequest};
+use crate::request::{BacklogFate, PrepareError};
 use redrive_core::config::policy::{First, OrderMode};
 use redrive_core::operator::case::{Case, CaseId, Change, State};
-use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{NoteRedactor, Redaction};
+use redrive_core::state::guard::Version;
 
 /// Long enough to investigate a case, and expired by the next shift.
 pub const DEFAULT_LEASE: &str = "1h";
@@ -141,39 +143,13 @@ enum LaterVersions {
     Blocked,
 }
 
-/// Covers each case, its claim version, and whether it has an obstacle or is maybe overtaken, in any order
-/// of `requests`.
-pub(crate) fn digest(requests: &[PreparedRequest]) -> Digest {
-    let version = |prepared: &PreparedRequest| {
-        if let Command::Case { seen, .. } = prepared.command.without_backlog() {
-            Some(*seen)
-        } else {
-            None
-        }
-    };
-    // Not a set, because two tasks can have cases with one id.
-    let mut cases: Vec<_> = requests
-        .iter()
-        .map(|prepared| {
-            (
-                &prepared.subject,
-                version(prepared),
-                prepared.obstacle.is_some(),
-                prepared.is_maybe_overtaken,
-            )
-        })
-        .collect();
-    cases.sort_unstable();
-    Digest::of(&cases)
-}
-
 /// Prepares a request for each selected case. It sends nothing.
 pub fn prepare_changes(
     client: &PipelineClient,
     change: &CaseChange,
     selection: &CaseSelection<'_>,
     actor: &Actor,
-) -> Result<Vec<PreparedRequest>, PrepareError> {
+) -> Result<PreparedChanges, PrepareError> {
     if selection.terms.is_empty() && !selection.all {
         return Err(PrepareError::NoFilter);
     }
@@ -191,21 +167,16 @@ pub fn prepare_changes(
         filter.found_overtaken = Some(overtaken.all);
         unknown = overtaken.unknown;
     }
-    let prepared = |task, id: &CaseId, case: &Case| {
+    let selected = |task, id: CaseId, case: &Case| {
         let obstacle = change.of(case, &actor.by, policy.deadline, now).err();
-        PreparedRequest {
-            subject: id.to_string(),
-            releases: None,
-            is_maybe_overtaken: false,
-            obstacle,
+        SelectedCase {
             task,
-            command: Command::Case {
-                id: id.clone(),
-                seen: selection.claim_version.unwrap_or(case.version),
-                opened: case.opened,
-                change: change.clone(),
-            },
-            then: None,
+            id,
+            claim_version: selection.claim_version.unwrap_or(case.version),
+            opened: case.opened,
+            obstacle: obstacle.map(String::into_boxed_str),
+            is_maybe_overtaken: false,
+            skip: None,
         }
     };
     let first = if let OrderMode::Contiguous(rules) = &policy.order.mode {
@@ -219,7 +190,7 @@ pub fn prepare_changes(
     } else {
         Versions::empty(client)
     };
-    let mut requests = Vec::new();
+    let mut changes = PreparedChanges::new(change.clone(), *backlog);
     let mut named = NamedCases::default();
     let mut note = match change {
         Change::Close(_, note) if !policy.dead_letters.mask.is_empty() => {
@@ -238,30 +209,31 @@ pub fn prepare_changes(
         } else {
             None
         };
-        requests.push(PreparedRequest {
-            then: missing,
+        changes.push(SelectedCase {
+            skip: missing.map(Box::new),
             is_maybe_overtaken: unknown.contains(&(letter.place.partition, letter.place.offset)),
-            ..prepared(task, &letter.id, &letter.case)
+            ..selected(task, letter.id, &letter.case)
         });
         ControlFlow::Continue(())
     })?;
     versions.check_decoded()?;
-    for (task, id, case) in without_letters(client, change, &filter, &requests)? {
+    for (task, id, case) in without_letters(client, change, &filter, &changes.cases)? {
         named.add(&filter, task, &id);
-        requests.push(prepared(task, &id, &case));
+        changes.push(selected(task, id, &case));
     }
     named.check()?;
-    let guessed = requests
-        .iter()
-        .filter(|prepared| prepared.is_maybe_overtaken && prepared.obstacle.is_none());
+    let cases = changes.cases.iter();
+    let guessed = cases.filter(|case| case.is_maybe_overtaken && case.obstacle.is_none());
     client.read_warnings.maybe_overtaken.set(guessed.count());
-    if let Some(note) = note {
-        set_note(&mut requests, note.finish().as_str());
+    if let Change::Close(_, stored) = &mut changes.change {
+        // Every case stores the note, and outlives the record whose masked fields the note may quote.
+        if let Some(note) = note {
+            note.finish().as_str().clone_into(stored);
+        }
+        changes.heads = stopped_keys(client, &changes.cases, *backlog)?;
     }
-    if matches!(change, Change::Close(..)) {
-        requests = add_backlogs(client, requests, *backlog)?;
-    }
-    Ok(apply_choice(*later_versions, requests, &versions, first)?)
+    apply_choice(*later_versions, &mut changes, &versions, first)?;
+    Ok(changes)
 }
 
 /// The selected cases whose dead letters are deleted. `found` has the others.
@@ -269,19 +241,18 @@ fn without_letters(
     client: &PipelineClient,
     change: &Change,
     filter: &Filter,
-    found: &[PreparedRequest],
+    found: &[SelectedCase],
 ) -> Result<Vec<(Partition, CaseId, Case)>, DlqError> {
     let reader = CaseReader::new(client);
     let mut cases = Vec::new();
     if filter.states.contains(&State::EvidenceLost)
         && (filter.cases.is_empty() || found.len() < filter.cases.len())
     {
-        let found: BTreeSet<_> = found
-            .iter()
-            .map(|prepared| (prepared.task, prepared.subject.clone()))
-            .collect();
         cases = reader.without_evidence(filter)?;
-        cases.retain(|(task, id, _)| !found.contains(&(*task, id.to_string())));
+        if !cases.is_empty() {
+            let found = BTreeSet::from_iter(found.iter().map(|case| (case.task, &case.id)));
+            cases.retain(|(task, id, _)| !found.contains(&(*task, id)));
+        }
     }
     if *change == Change::Reopen && filter.states.contains(&State::Replaying) {
         let stopping = stopping::without_letter(&reader, filter)?.into_iter();
@@ -290,29 +261,16 @@ fn without_letters(
     Ok(cases)
 }
 
-/// Every case stores the note, and outlives the record whose masked fields the note may quote.
-fn set_note(requests: &mut [PreparedRequest], masked: &str) {
-    for request in requests {
-        if let Command::Case {
-            change: Change::Close(_, note),
-            ..
-        } = &mut request.command
-        {
-            masked.clone_into(note);
-        }
-    }
-}
-
-/// Completes the closes of the cases that have stopped keys. The stops are read after the cases, so
-/// that none is missed.
-fn add_backlogs(
+/// The keys that closing these cases releases. The stops are read after the cases, so that none is
+/// missed.
+fn stopped_keys(
     client: &PipelineClient,
-    requests: Vec<PreparedRequest>,
+    cases: &[SelectedCase],
     fate: BacklogFate,
-) -> Result<Vec<PreparedRequest>, DlqError> {
+) -> Result<KeyHeads, DlqError> {
     if !client.pipeline.policy.order.is_strict() {
         return match fate {
-            BacklogFate::Handled => Ok(requests),
+            BacklogFate::Handled => Ok(KeyHeads::default()),
             BacklogFate::DeadLetters => Err(DlqError::Input(
                 "a dead letter has a backlog only with `order = \"strict\"`\n\
                  hint: for the records behind a retry, use `redrive pending cancel --dead-letter-backlog`"
@@ -320,18 +278,7 @@ fn add_backlogs(
             )),
         };
     }
-    let head = |request: &PreparedRequest| {
-        let Command::Case { id, .. } = &request.command else {
-            return None;
-        };
-        Some(Head::Case(request.task, id.clone()))
-    };
-    let heads = KeyHeads::behind(client, &requests.iter().filter_map(head).collect())?;
-    let complete = |request: PreparedRequest| {
-        let backlog = head(&request).and_then(|head| heads.backlog(&head));
-        request.releasing(backlog, fate)
-    };
-    Ok(requests.into_iter().map(complete).collect())
+    KeyHeads::behind(client, &cases.iter().map(SelectedCase::head).collect())
 }
 
 /// The states that a change selects if the filter names none.
@@ -344,57 +291,50 @@ fn default_states(change: &Change) -> &'static [State] {
     }
 }
 
-/// The command that counts the version of a dead letter as applied, unless it already is.
-fn skip_unapplied(versions: &mut Versions<'_>, letter: &DeadLetter) -> Option<Command> {
+/// The order key and the version of a dead letter, unless that version is applied.
+fn skip_unapplied(versions: &mut Versions<'_>, letter: &DeadLetter) -> Option<(Bytes, Version)> {
     let (key, version) = versions.key_of(letter)?;
     let to = version?;
     let is_unapplied = versions
         .applied(&key, letter.task)
         .is_none_or(|(_, applied)| applied.version < to);
-    is_unapplied.then_some(Command::SkipVersions { key, to })
+    is_unapplied.then_some((key, to))
 }
 
 /// Keeps or drops the skips that follow the requests, as the operator has chosen.
 fn apply_choice(
     later_versions: LaterVersions,
-    requests: Vec<PreparedRequest>,
+    changes: &mut PreparedChanges,
     versions: &Versions<'_>,
     first: Option<First>,
-) -> Result<Vec<PreparedRequest>, DlqError> {
-    let blocking = requests
-        .iter()
-        .filter(|prepared| prepared.then.is_some())
-        .count();
+) -> Result<(), DlqError> {
+    let blocking = changes.skip_count();
     match later_versions {
         LaterVersions::Unspecified if blocking > 0 => Err(DlqError::LaterVersions(format!(
             "later versions of the same key wait for {blocking} of these cases\n\
              hint: pass --skip-version to unblock them, or --keep-blocked to leave them waiting"
         ))),
-        LaterVersions::Unspecified | LaterVersions::Blocked => Ok(requests
-            .into_iter()
-            .map(|prepared| PreparedRequest {
-                then: None,
-                ..prepared
-            })
-            .collect()),
-        LaterVersions::Released => check_no_gaps(&requests, versions, first).map(|()| requests),
+        LaterVersions::Unspecified | LaterVersions::Blocked => {
+            for case in &mut changes.cases {
+                case.skip = None;
+            }
+            Ok(())
+        }
+        LaterVersions::Released => check_no_gaps(&changes.cases, versions, first),
     }
 }
 
 /// A skip covers all versions up to the given one. Fails unless the versions in between are closed
 /// too, because they would silently become stale.
 fn check_no_gaps(
-    requests: &[PreparedRequest],
+    cases: &[SelectedCase],
     versions: &Versions<'_>,
     first: Option<First>,
 ) -> Result<(), DlqError> {
     let mut closed = BTreeMap::new();
-    for prepared in requests
-        .iter()
-        .filter(|prepared| prepared.obstacle.is_none())
-    {
-        if let Some(Command::SkipVersions { key, to }) = &prepared.then {
-            closed.insert((prepared.task, key, to.0), &prepared.subject);
+    for case in cases.iter().filter(|case| case.obstacle.is_none()) {
+        if let Some((key, to)) = case.skip.as_deref() {
+            closed.insert((case.task, key, to.0), &case.id);
         }
     }
     for ((task, key, version), case) in &closed {

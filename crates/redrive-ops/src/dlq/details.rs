@@ -98,13 +98,12 @@ impl CaseReader<'_> {
             )));
         }
         let stops = if self.is_own() {
-            key_heads::stops(self.client)?
+            let task = letter.as_ref().map(|letter| letter.task);
+            key_heads::stops(self.client, task, |stop| ids.contains(&stop.case))?
         } else {
             Vec::new()
         };
-        let stop = stops.iter().find(|(task, stop)| {
-            ids.contains(&stop.case) && letter.iter().all(|letter| letter.task == *task)
-        });
+        let stop = stops.first();
         // A stop outlives the dead letter and the steps of its case.
         let forgotten = stop.map(|(_, stop)| (&stop.case, Case::open(stop.since, stop.since)));
         let last = steps
@@ -131,21 +130,19 @@ impl CaseReader<'_> {
         };
         let first = TimelineEntry::new(case.born, &id.origin, what);
         let timeline = self.case_timeline(first, letter.as_ref(), &steps, redaction)?;
-        let is_guarded = self.client.pipeline.policy.order.is_guarded();
-        let mut versions = if letter.is_some() && is_guarded {
-            Versions::read(self.client)?
-        } else {
-            Versions::empty(self.client)
-        };
         let line = letter
             .as_ref()
             .map(|letter| RecordReader::new(self.client).view(letter, redaction));
         // The key's versions are hidden if the version of the record is masked.
         let is_shown = line.as_ref().is_some_and(|line| line.version.is_some());
+        let mut versions = Versions::empty(self.client);
         let keyed = match &letter {
             Some(letter) if is_shown => versions.key_of(letter).map(|(key, _)| (key, letter.task)),
             Some(_) | None => None,
         };
+        if let Some((key, _)) = &keyed {
+            versions = Versions::read_keys(self.client, |other| other == &key[..])?;
+        }
         let (applied, attempted) = keyed.map_or((None, None), |(key, task)| {
             (versions.applied(&key, task), versions.attempted(&key, task))
         });

@@ -14,6 +14,9 @@ use redrive_core::state::deferred::KeyDigest;
 use redrive_core::state::{StateEntry, Stop};
 use redrive_kafka::operator::state_log::StateRecord;
 
+/// By task and order key.
+type Stops = BTreeMap<(Partition, Vec<u8>), Stop>;
+
 #[derive(Debug, Default)]
 pub(crate) struct KeyHeads {
     backlogs: BTreeMap<Head, Backlog>,
@@ -35,6 +38,11 @@ impl Head {
         let replay = case.map(|_| Self::Case(pending.task, pending.id.clone()));
         std::iter::once(retry).chain(replay).collect()
     }
+
+    const fn task(&self) -> Partition {
+        let (Self::Case(task, _) | Self::Retry(task, _)) = self;
+        *task
+    }
 }
 
 impl KeyHeads {
@@ -45,9 +53,11 @@ impl KeyHeads {
         client: &PipelineClient,
         wanted: &BTreeSet<Head>,
     ) -> Result<Self, DlqError> {
+        let tasks = BTreeSet::from_iter(wanted.iter().map(Head::task));
+        let is_read = |task: Partition| tasks.contains(&task);
         let mut keys = BTreeSet::new();
         if !wanted.is_empty() {
-            read_state(client, |logged| {
+            read_state(client, is_read, |logged| {
                 keys.extend(key_behind(logged, wanted).map(<[u8]>::to_vec));
             })?;
         }
@@ -55,7 +65,7 @@ impl KeyHeads {
             return Ok(Self::default());
         }
         let mut state = StateCollector::new(KeySelection::Held);
-        read_state(client, |logged| {
+        read_state(client, is_read, |logged| {
             let entry = StateEntry::read(logged.key, logged.value);
             if collect::key_of(&entry).is_some_and(|key| keys.contains(key)) {
                 state.take(logged);
@@ -126,18 +136,18 @@ impl KeyHeads {
     }
 }
 
-/// The stops of all keys, each with its task. Empty unless the order is `strict`.
-pub(crate) fn stops(client: &PipelineClient) -> Result<Vec<(Partition, Stop)>, DlqError> {
-    let mut stops = BTreeMap::new();
+/// The wanted stops, each with its task. Empty unless the order is `strict`. It reads only the state of
+/// `task`, if that is given.
+pub(crate) fn stops(
+    client: &PipelineClient,
+    task: Option<Partition>,
+    is_wanted: impl Fn(&Stop) -> bool,
+) -> Result<Vec<(Partition, Stop)>, DlqError> {
+    let mut stops = Stops::new();
     if client.pipeline.policy.order.is_strict() {
-        read_state(client, |logged| {
-            if let Ok(StateEntry::Stop { key, stop }) = StateEntry::read(logged.key, logged.value) {
-                let key = (logged.partition, key.to_vec());
-                match stop {
-                    Some(stop) => stops.insert(key, stop),
-                    None => stops.remove(&key),
-                };
-            }
+        let is_read = |partition: Partition| task.is_none_or(|task| task == partition);
+        read_state(client, is_read, |logged| {
+            take_stop(&mut stops, logged, &is_wanted)
         })?;
     }
     Ok(stops
@@ -146,11 +156,24 @@ pub(crate) fn stops(client: &PipelineClient) -> Result<Vec<(Partition, Stop)>, D
         .collect())
 }
 
+/// An entry replaces the stop of its key, also if it is not wanted itself.
+fn take_stop(stops: &mut Stops, logged: &StateRecord<'_>, is_wanted: impl Fn(&Stop) -> bool) {
+    if let Ok(StateEntry::Stop { key, stop }) = StateEntry::read(logged.key, logged.value) {
+        let key = (logged.partition, key.to_vec());
+        match stop.filter(is_wanted) {
+            Some(stop) => stops.insert(key, stop),
+            None => stops.remove(&key),
+        };
+    }
+}
+
 fn read_state(
     client: &PipelineClient,
+    is_read: impl Fn(Partition) -> bool,
     mut each: impl FnMut(&StateRecord<'_>),
 ) -> Result<(), DlqError> {
-    let ranges = client.logs.ranges(&client.pipeline.state.name)?;
+    let mut ranges = client.logs.ranges(&client.pipeline.state.name)?;
+    ranges.retain(|range| is_read(range.partition));
     Ok(client.logs.read_all(&ranges, |partition, record| {
         each(&StateRecord {
             partition,
@@ -193,6 +216,19 @@ mod tests {
         let mut state = StateCollector::new(KeySelection::Held);
         log.read(|logged| state.take(logged));
         KeyHeads::of(state)
+    }
+
+    #[test]
+    fn only_the_wanted_stops_are_kept_and_only_until_they_are_replaced() {
+        let log = Log::default()
+            .stopped(3, "a", "orders/3/1#1")
+            .stopped(3, "b", "orders/3/2#1")
+            .stopped(3, "c", "orders/3/3#2")
+            .stopped(3, "a", "orders/3/1#2");
+        let mut stops = Stops::new();
+        log.read(|logged| take_stop(&mut stops, logged, |stop| stop.case.number == 1));
+        let cases = stops.values().map(|stop| stop.case.to_string());
+        assert_eq!(Vec::from_iter(cases), ["orders/3/2#1"]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, State, Step};
 use redrive_core::record::position::{OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
+use redrive_telemetry::meter::Meter;
 
 mod changes;
 mod deleted;
@@ -92,16 +93,10 @@ impl<'a> CaseReader<'a> {
     /// Sets [`DeadLetter::overtaken`]. It reads the state of only the tasks with unfinished cases.
     pub(super) fn mark_overtaken(&self, letters: &mut [DeadLetter]) {
         let awaiting = letters.iter().filter(|letter| letter.awaits_replay());
-        if let Some(mut marker) = self.marker(awaiting.map(|letter| letter.task)) {
+        if self.is_own()
+            && let Some(mut marker) = Marker::read_for(self.client, awaiting)
+        {
             letters.iter_mut().for_each(|letter| marker.mark(letter));
-        }
-    }
-
-    fn marker(&self, tasks: impl Iterator<Item = Partition>) -> Option<Marker<'a>> {
-        if self.is_own() {
-            Marker::read(self.client, &Vec::from_iter(BTreeSet::from_iter(tasks)))
-        } else {
-            None
         }
     }
 
@@ -110,8 +105,9 @@ impl<'a> CaseReader<'a> {
         let filled = ranges.iter().filter(|range| length(range) > 0);
         Lookups {
             payload_refs: PayloadRefChecker::new(self.client),
-            marker: if self.shows_overtaken || filter.needs_overtaken() {
-                self.marker(filled.map(|range| range.partition))
+            marker: if self.is_own() && (self.shows_overtaken || filter.needs_overtaken()) {
+                let tasks = BTreeSet::from_iter(filled.map(|range| range.partition));
+                Marker::read(self.client, &Vec::from_iter(tasks))
             } else {
                 None
             },
@@ -262,6 +258,11 @@ impl<'a> CaseReader<'a> {
         let mut rest = ranges.as_slice();
         let mut flow = ControlFlow::Continue(());
         let mut lookups = self.lookups(&ranges, filter);
+        let total: u64 = ranges.iter().map(length).sum();
+        let meter = Meter::start(total, "offsets of the dead letter topic");
+        let mut next =
+            BTreeMap::from_iter(ranges.iter().map(|range| (range.partition, range.from)));
+        let mut read = 0;
         while !rest.is_empty() && flow.is_continue() {
             let mut steps = 0;
             let fits = |range: &&OffsetRange| {
@@ -286,6 +287,9 @@ impl<'a> CaseReader<'a> {
                     .read_all(&others, |task, record| changed.take_moved(task, &record))?;
             }
             self.letters(together, |letter| {
+                let end = letter.place.offset.next();
+                read += end.since(next.insert(letter.place.partition, end).unwrap_or(end));
+                meter.set(read);
                 if RecordReader::new(self.client).matches_record(filter, &letter)
                     && let Some(letter) =
                         self.with_matching_case(&changed, letter, filter, &mut lookups)

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use serde::Serialize;
 use strum::IntoStaticStr;
 use utoipa::ToSchema;
@@ -54,6 +55,15 @@ pub(super) struct Tails {
     stops: BTreeMap<(Partition, KeyHash), CaseId>,
     /// The same cases. A dead letter may not show the key that it stops.
     stopping: BTreeSet<(Partition, CaseId)>,
+    /// `None` to keep the entries of all keys.
+    scope: Option<Scope>,
+}
+
+/// The order keys and the cases of a few dead letters.
+#[derive(Default)]
+struct Scope {
+    keys: BTreeSet<Bytes>,
+    cases: BTreeSet<CaseId>,
 }
 
 /// Sets [`DeadLetter::overtaken`].
@@ -89,15 +99,27 @@ impl Tails {
             tails: BTreeMap::new(),
             stops: BTreeMap::new(),
             stopping: BTreeSet::new(),
+            scope: None,
         }
     }
 
     /// Call it after fetching the ranges of the dead letters. A dead letter whose tail is missing
     /// counts as overtaken.
     pub(super) fn read(client: &PipelineClient, tasks: &[Partition]) -> Result<Self, DlqError> {
+        Self::read_in(client, tasks, None)
+    }
+
+    fn read_in(
+        client: &PipelineClient,
+        tasks: &[Partition],
+        scope: Option<Scope>,
+    ) -> Result<Self, DlqError> {
         let pipeline = &client.pipeline;
         let order = &pipeline.policy.order;
-        let mut tails = Self::empty();
+        let mut tails = Self {
+            scope,
+            ..Self::empty()
+        };
         if tasks.is_empty() || !order.stops_overtaken_replays() {
             return Ok(tails);
         }
@@ -159,7 +181,11 @@ impl Tails {
 
     fn take(&mut self, order: &OrderPolicy, task: Partition, record: &Record) {
         let entry = StateEntry::read(record.key.as_deref(), record.value.as_deref());
+        let scope = self.scope.as_ref();
         if let Ok(StateEntry::Tail { key, tail }) = entry {
+            if scope.is_some_and(|scope| !scope.keys.contains(key)) {
+                return;
+            }
             let key = (task, self.hasher.hash(key));
             match tail {
                 Some(tail) => self.tails.insert(key, tail),
@@ -172,7 +198,9 @@ impl Tails {
             if let Some(before) = self.stops.remove(&(task, key)) {
                 self.stopping.remove(&(task, before));
             }
-            if let Some(stop) = stop {
+            if let Some(stop) = stop
+                && scope.is_none_or(|scope| scope.cases.contains(&stop.case))
+            {
                 self.stopping.insert((task, stop.case.clone()));
                 self.stops.insert((task, key), stop.case);
             }
@@ -181,18 +209,40 @@ impl Tails {
 }
 
 impl<'a> Marker<'a> {
-    /// `None` if no case of the pipeline can be overtaken.
+    /// For any dead letter of these tasks. `None` if no case of the pipeline can be overtaken.
     pub(super) fn read(client: &'a PipelineClient, tasks: &[Partition]) -> Option<Self> {
-        client
-            .pipeline
-            .policy
-            .order
+        let order = &client.pipeline.policy.order;
+        order
             .stops_overtaken_replays()
-            .then(|| Self {
-                // A caller without access to the state or the group can still list dead letters.
-                tails: Tails::read(client, tasks).unwrap_or_else(|_| Tails::empty()),
-                versions: Versions::empty(client),
-            })
+            .then(|| Self::new(Versions::empty(client), Tails::read(client, tasks)))
+    }
+
+    /// As [`Self::read`], but its memory does not grow with the keys of other dead letters.
+    pub(super) fn read_for<'l>(
+        client: &'a PipelineClient,
+        letters: impl Iterator<Item = &'l DeadLetter>,
+    ) -> Option<Self> {
+        if !client.pipeline.policy.order.stops_overtaken_replays() {
+            return None;
+        }
+        let mut versions = Versions::empty(client);
+        let mut scope = Scope::default();
+        let mut tasks = BTreeSet::new();
+        for letter in letters {
+            scope.keys.extend(versions.order_key(letter));
+            scope.cases.insert(letter.id.clone());
+            tasks.insert(letter.task);
+        }
+        let tails = Tails::read_in(client, &Vec::from_iter(tasks), Some(scope));
+        Some(Self::new(versions, tails))
+    }
+
+    fn new(versions: Versions<'a>, tails: Result<Tails, DlqError>) -> Self {
+        Self {
+            // A caller without access to the state or the group can still list dead letters.
+            tails: tails.unwrap_or_else(|_| Tails::empty()),
+            versions,
+        }
     }
 
     pub(super) fn mark(&mut self, letter: &mut DeadLetter) {
@@ -217,8 +267,6 @@ impl<'a> Marker<'a> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::record::{header, record};
     use redrive_core::config::policy::OrderMode;
@@ -275,6 +323,26 @@ mod tests {
         assert_eq!(judged("busy", "7/9"), Some(Tracked::Overtaken));
         assert_eq!(judged("healed", "7/9"), Some(Tracked::Overtaken));
         assert_eq!(judged("k", "6/5"), None);
+    }
+
+    #[test]
+    fn a_scope_keeps_only_the_tails_of_its_keys_and_the_stops_of_its_cases() {
+        let mut tails = Tails::empty();
+        tails.scope = Some(Scope {
+            keys: [Bytes::from("k")].into(),
+            cases: ["s/0/1#1".parse().unwrap()].into(),
+        });
+        let stop = |key: &[u8], case: &str| {
+            let case = case.parse().unwrap();
+            (stop_key(key), Some(Stop { case, since: AT }.to_bytes()))
+        };
+        let stops = [stop(b"k", "s/0/1#1"), stop(b"other", "s/0/2#1")];
+        let order = OrderPolicy::from(OrderMode::Strict);
+        for (key, value) in [tail("k", 5), tail("other", 5)].into_iter().chain(stops) {
+            tails.take(&order, TASK, &record(AT, Some(key), value, Vec::new()));
+        }
+        assert_eq!((tails.tails.len(), tails.stops.len()), (1, 1));
+        assert!(tails.is_stop(&letter("", "s/0/1#1")));
     }
 
     #[test]

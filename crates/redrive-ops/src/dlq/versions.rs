@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::error::DlqError;
+use crate::keys::collect;
 use redrive_codec::{Awaited, Codec};
 use redrive_core::admission::{BlockedBy, KeyView};
 use redrive_core::config::options::DefaultId;
@@ -59,7 +60,7 @@ impl<'a> Versions<'a> {
         Self::read_keys(client, |_| true)
     }
 
-    /// As [`Self::read`], but keeps the held records, blockers, stops and tails of only some keys.
+    /// As [`Self::read`], but keeps the entries of only some keys.
     pub(super) fn read_keys(
         client: &'a PipelineClient,
         is_wanted: impl Fn(&[u8]) -> bool,
@@ -70,13 +71,10 @@ impl<'a> Versions<'a> {
             client.logs.read_all(
                 &client.logs.ranges(&client.pipeline.state.name)?,
                 |task, record| {
-                    if let Ok(
-                        StateEntry::Held { key, .. }
-                        | StateEntry::Blockers { key, .. }
-                        | StateEntry::Stop { key, .. }
-                        | StateEntry::Tail { key, .. },
-                    ) = StateEntry::read(record.key.as_deref(), None)
-                        && !is_wanted(key)
+                    let entry = StateEntry::read(record.key.as_deref(), None);
+                    // `Tails` has the tails.
+                    if matches!(entry, Ok(StateEntry::Tail { .. }))
+                        || collect::key_of(&entry).is_some_and(|key| !is_wanted(key))
                     {
                         return;
                     }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, ControlFlow};
 
-use bytes::Bytes;
+use bytes::BytesMut;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
@@ -24,6 +24,7 @@ use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 
 /// The number of records to read ahead, over all partitions.
 const READ_AHEAD: usize = 8_000;
+const READ_AHEAD_BYTES: usize = BATCH_BYTES * 4;
 
 /// The unsent part of a plan.
 #[derive(Debug)]
@@ -182,25 +183,32 @@ impl PlanReader {
             let Some(letter) = (bytes < BATCH_BYTES).then(|| self.next()).flatten() else {
                 break;
             };
-            let whole = match self.kind {
-                ReplayMode::Replay | ReplayMode::Resend => {
-                    RecordReader::new(client).with_payload(letter)?
-                }
-                // Only its source record has the ids of its earlier attempts.
-                ReplayMode::Edit if letter.is_lost_retry() => {
-                    let whole = RecordReader::new(client).with_payload(letter.clone())?;
-                    whole.or(Some(letter))
-                }
-                ReplayMode::Edit => Some(letter),
-            };
-            if let Some(letter) = whole {
+            if let Some(letter) = self.complete(client, letter)? {
                 bytes += weight(&letter.record);
                 letters.push(letter);
-            } else {
-                self.lost += 1;
             }
         }
         Ok(letters)
+    }
+
+    /// Passes all records to `each`. Those of one partition have the order of [`Self::take`].
+    ///
+    /// The end of a read discards what the client has prefetched, which is many times the read-ahead of
+    /// a partition. So this reads each pass in one go, unless the order across partitions matters.
+    pub(super) fn drain(
+        &mut self,
+        client: &PipelineClient,
+        mut each: impl FnMut(DeadLetter, &Places),
+    ) -> Result<(), DlqError> {
+        while !self.is_empty() {
+            if self.moved.is_empty() && self.ready.is_empty() {
+                self.read_pass(client, &mut each)?;
+            }
+            for letter in self.take(client, u64::MAX)? {
+                each(letter, &self.places);
+            }
+        }
+        Ok(())
     }
 
     /// Returns records that were taken and not sent, so that they are taken again first.
@@ -211,6 +219,27 @@ impl PlanReader {
                 .or_default()
                 .push_front(letter);
         }
+    }
+
+    /// Adds the payload that a record refers to. `None` if that is deleted.
+    fn complete(
+        &mut self,
+        client: &PipelineClient,
+        letter: DeadLetter,
+    ) -> Result<Option<DeadLetter>, DlqError> {
+        let whole = match self.kind {
+            ReplayMode::Replay | ReplayMode::Resend => {
+                RecordReader::new(client).with_payload(letter)?
+            }
+            // Only its source record has the ids of its earlier attempts.
+            ReplayMode::Edit if letter.is_lost_retry() => {
+                let whole = RecordReader::new(client).with_payload(letter.clone())?;
+                whole.or(Some(letter))
+            }
+            ReplayMode::Edit => Some(letter),
+        };
+        self.lost += u64::from(whole.is_none());
+        Ok(whole)
     }
 
     /// Whether the record that must go next may not be read yet.
@@ -250,10 +279,75 @@ impl PlanReader {
         letter
     }
 
-    fn read_ahead(&mut self, client: &PipelineClient) -> Result<(), DlqError> {
-        let each = (READ_AHEAD / self.unread.len().max(1)).max(1);
+    /// Reads the current pass of every partition. The last window of each stays in `ready`.
+    fn read_pass(
+        &mut self,
+        client: &PipelineClient,
+        each: &mut impl FnMut(DeadLetter, &Places),
+    ) -> Result<(), DlqError> {
+        let starts = self.window_starts();
+        let ranges = self.next_ranges(usize::MAX);
+        let mut bytes = 0;
+        let mut take = |task: Partition, record: Record| {
+            let full = if bytes >= READ_AHEAD_BYTES {
+                Vec::from_iter(self.ready.keys().copied())
+            } else if starts.contains(&(task, record.offset)) {
+                vec![task]
+            } else {
+                Vec::new()
+            };
+            for partition in full {
+                let mut letters = self.ready.remove(&partition).unwrap_or_default();
+                key_order::sort(&mut letters, &client.pipeline.policy);
+                for letter in letters {
+                    bytes -= weight(&letter.record);
+                    if let Some(letter) = self.complete(client, letter)? {
+                        each(letter, &self.places);
+                    }
+                }
+            }
+            bytes += self.accept(client, task, record);
+            Ok::<_, DlqError>(())
+        };
+        let mut result = Ok(());
+        client.logs.read(&ranges, |task, record| {
+            result = take(task, record);
+            if result.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        result?;
+        for letters in self.ready.values_mut() {
+            key_order::sort(letters, &client.pipeline.policy);
+        }
+        self.unread.clear();
+        self.start_passes();
+        Ok(())
+    }
+
+    /// Where each [`Self::read_ahead`] after the first one would start. Keys are sorted only within such
+    /// a window.
+    fn window_starts(&self) -> BTreeSet<ReadAt> {
+        let mut starts = BTreeSet::new();
+        let mut partitions = self.unread.len();
+        let mut read = 0;
+        while partitions > 0 {
+            read += window(partitions);
+            let unread = self.unread.iter();
+            let next = unread.filter_map(|(task, offsets)| Some((*task, *offsets.get(read)?)));
+            let next = Vec::from_iter(next);
+            partitions = next.len();
+            starts.extend(next);
+        }
+        starts
+    }
+
+    /// The ranges of the next `count` records, in the partitions that have none ready.
+    fn next_ranges(&self, count: usize) -> Vec<OffsetRange> {
         let range = |(partition, offsets): (&Partition, &VecDeque<Offset>)| {
-            let last = offsets.get(each - 1).or(offsets.back())?;
+            let last = offsets.get(count - 1).or(offsets.back())?;
             Some(OffsetRange {
                 topic: self.topic.clone(),
                 partition: *partition,
@@ -263,39 +357,50 @@ impl PlanReader {
         };
         let unread = self.unread.iter();
         let drained = unread.filter(|(partition, _)| !self.ready.contains_key(*partition));
-        let ranges: Vec<_> = drained.filter_map(range).collect();
+        drained.filter_map(range).collect()
+    }
+
+    /// Adds a record to `ready` if the plan has it, and returns the weight that it has added.
+    fn accept(&mut self, client: &PipelineClient, task: Partition, record: Record) -> usize {
+        let Some(offsets) = self.unread.get_mut(&task) else {
+            return 0;
+        };
+        let mut passed = None;
+        while offsets.front().is_some_and(|next| *next <= record.offset) {
+            passed = offsets.pop_front();
+        }
+        if passed != Some(record.offset) {
+            return 0;
+        }
+        let policy = &client.pipeline.policy;
+        let record = detach(record);
+        let sent_through = self.sent_through.remove(&(task, record.offset));
+        let mut letter = if self.kind == ReplayMode::Resend {
+            self.positions.letter(policy, (&self.topic, task), record)
+        } else {
+            DeadLetter::new(&self.topic, task, record)
+        };
+        letter.sent_through = sent_through;
+        if let Some(home) = self.moved.get(&(task, letter.place.offset)) {
+            letter.move_to(*home);
+        }
+        let added = weight(&letter.record);
+        self.ready.entry(task).or_default().push_back(letter);
+        added
+    }
+
+    fn read_ahead(&mut self, client: &PipelineClient) -> Result<(), DlqError> {
+        let ranges = self.next_ranges(window(self.unread.len()));
         let mut bytes = 0;
         client.logs.read(&ranges, |task, record| {
-            let Some(offsets) = self.unread.get_mut(&task) else {
-                return ControlFlow::Continue(());
-            };
-            if offsets
-                .drain(..offsets.partition_point(|offset| *offset <= record.offset))
-                .next_back()
-                == Some(record.offset)
-            {
-                bytes += weight(&record);
-                let policy = &client.pipeline.policy;
-                let record = detach(record);
-                let sent_through = self.sent_through.remove(&(task, record.offset));
-                let mut letter = if self.kind == ReplayMode::Resend {
-                    self.positions.letter(policy, (&self.topic, task), record)
-                } else {
-                    DeadLetter::new(&self.topic, task, record)
-                };
-                letter.sent_through = sent_through;
-                if let Some(home) = self.moved.get(&(task, letter.place.offset)) {
-                    letter.move_to(*home);
-                }
-                self.ready.entry(task).or_default().push_back(letter);
-            }
-            if bytes < BATCH_BYTES * 4 {
+            bytes += self.accept(client, task, record);
+            if bytes < READ_AHEAD_BYTES {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
         })?;
-        if bytes < BATCH_BYTES * 4 {
+        if bytes < READ_AHEAD_BYTES {
             for range in &ranges {
                 self.unread.entry(range.partition).and_modify(|offsets| {
                     drop(offsets.drain(..offsets.partition_point(|offset| *offset < range.to)))
@@ -337,14 +442,20 @@ impl PlanReader {
     }
 }
 
+/// The records to read ahead in each partition.
+fn window(partitions: usize) -> usize {
+    (READ_AHEAD / partitions.max(1)).max(1)
+}
+
 /// Copies the bytes. Otherwise the record keeps the buffer of its whole fetch alive.
 fn detach(mut record: Record) -> Record {
+    let headers = record.headers.iter_mut().map(|header| &mut header.value);
     let parts = [&mut record.key, &mut record.value].into_iter();
-    for part in parts
-        .chain(record.headers.iter_mut().map(|header| &mut header.value))
-        .flatten()
-    {
-        *part = Bytes::copy_from_slice(part);
+    let parts = Vec::from_iter(parts.chain(headers).flatten());
+    let mut room = BytesMut::with_capacity(parts.iter().map(|part| part.len()).sum());
+    for part in parts {
+        room.extend_from_slice(part);
+        *part = room.split().freeze();
     }
     record
 }
@@ -399,6 +510,19 @@ mod tests {
         }
         let sent = [(); 2].map(|()| reader.next().unwrap().place.partition);
         assert_eq!(sent, [old, TASK]);
+    }
+
+    #[test]
+    fn a_dry_run_sorts_keys_in_the_windows_of_a_job() {
+        let other = Partition(1);
+        let offsets = |count| (0..count).map(Offset).collect();
+        let chosen = [(TASK, offsets(20_000)), (other, offsets(5_000))].into();
+        let topic = TopicName::new("dlq");
+        let (kind, schedule) = (ReplayMode::Replay, Schedule::default());
+        let reader = PlanReader::new(topic, kind, chosen, Places::new(), schedule);
+        let starts = [(TASK, 4_000), (TASK, 8_000), (TASK, 16_000), (other, 4_000)];
+        let starts = starts.map(|(partition, offset)| (partition, Offset(offset)));
+        assert_eq!(reader.window_starts(), BTreeSet::from(starts));
     }
 
     #[test]

@@ -32,6 +32,7 @@ use redrive_core::state::Stop;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::max_message_bytes;
 use redrive_kafka::client::error::OpsError;
+use redrive_telemetry::meter::Meter;
 
 /// The most records that a forecast names for one cause.
 const MAX_NAMED: usize = 1_000;
@@ -125,33 +126,25 @@ impl Replayer<'_> {
         let limit = limit.map_err(OpsError::from)?;
         let order = &pipeline.policy.order;
         let mut causes = BTreeMap::<NoCall, (u64, Vec<String>)>::new();
-        while !feed.is_empty() {
-            for letter in feed.take(client, rules.batch)? {
-                let copy = copy::of(
-                    letter.clone(),
-                    &feed.places,
-                    job,
-                    &rules,
-                    order,
-                    client.now(),
-                );
-                let fate = match limit
-                    .and_then(|limit| fit::excess(&copy, limit, &client.topology.kafka))
-                {
+        let meter = Meter::start(preview.to_send, "records checked");
+        feed.drain(client, |letter, places| {
+            meter.add(1);
+            let copy = copy::of(letter.clone(), places, job, &rules, order, client.now());
+            let fate =
+                match limit.and_then(|limit| fit::excess(&copy, limit, &client.topology.kafka)) {
                     Some(_) => Err(NoCall::TooLarge),
                     None => predictor.predict(&letter, copy),
                 };
-                let Err(cause) = fate else {
-                    preview.forecast.to_handler += 1;
-                    continue;
-                };
-                let (count, first) = causes.entry(cause).or_default();
-                *count += 1;
-                if first.len() < MAX_NAMED {
-                    first.push(job.order.kind.name_of(&letter));
-                }
+            let Err(cause) = fate else {
+                preview.forecast.to_handler += 1;
+                return;
+            };
+            let (count, first) = causes.entry(cause).or_default();
+            *count += 1;
+            if first.len() < MAX_NAMED {
+                first.push(job.order.kind.name_of(&letter));
             }
-        }
+        })?;
         if feed.lost > 0 {
             causes.insert(NoCall::PayloadLost, (feed.lost, Vec::new()));
         }

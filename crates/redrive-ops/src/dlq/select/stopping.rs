@@ -23,13 +23,13 @@ pub(in crate::dlq) fn without_letter(
     if !client.pipeline.policy.order.is_strict() || filter.needs_record() {
         return Ok(Vec::new());
     }
-    let topic = &client.pipeline.dead_letter.name;
-    let mut cases = BTreeMap::new();
-    for (task, Stop { case: id, since }) in key_heads::stops(client)? {
-        if filter.matches_id_and_time(&id, since) {
-            cases.insert((task, id), Case::open(since, since));
-        }
-    }
+    let matches = |stop: &Stop| filter.matches_id_and_time(&stop.case, stop.since);
+    let stops = key_heads::stops(client, None, matches)?.into_iter();
+    let mut cases = BTreeMap::from_iter(
+        stops.map(|(task, stop)| ((task, stop.case), Case::open(stop.since, stop.since))),
+    );
+    // Nearly every case has its dead letter in the partition of its task, and needs no history.
+    remove_with_letter(reader, &mut cases)?;
     if cases.is_empty() {
         return Ok(Vec::new());
     }
@@ -38,18 +38,10 @@ pub(in crate::dlq) fn without_letter(
         ((history.letter_of(&id, task), id), (task, case))
     };
     let mut cases = BTreeMap::from_iter(cases.into_iter().map(by_letter));
-    // These are fetched after the stops, so that they cover the dead letter of each.
-    let mut ranges = client.logs.ranges(topic)?;
-    let partitions = BTreeSet::from_iter(cases.keys().map(|(partition, _)| *partition));
-    ranges.retain(|range| partitions.contains(&range.partition));
-    reader.letters(&ranges, |letter| {
-        cases.remove(&(letter.place.partition, letter.id));
-        if cases.is_empty() {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    })?;
+    let has_moved = cases.iter().any(|((letter, _), (task, _))| letter != task);
+    if has_moved {
+        remove_with_letter(reader, &mut cases)?;
+    }
     for (partition, step) in history.into_steps() {
         cases.entry((partition, step.id)).and_modify(|(_, case)| {
             if step.case.version >= case.version {
@@ -62,4 +54,27 @@ pub(in crate::dlq) fn without_letter(
     Ok(cases
         .map(|((_, id), (task, case))| (task, id, case))
         .collect())
+}
+
+/// Removes the cases that have a dead letter in the partition that they are listed under.
+fn remove_with_letter<T>(
+    reader: &CaseReader<'_>,
+    cases: &mut BTreeMap<(Partition, CaseId), T>,
+) -> Result<(), DlqError> {
+    if cases.is_empty() {
+        return Ok(());
+    }
+    let client = reader.client;
+    // These are fetched after the stops, so that they cover the dead letter of each.
+    let mut ranges = client.logs.ranges(&client.pipeline.dead_letter.name)?;
+    let partitions = BTreeSet::from_iter(cases.keys().map(|(partition, _)| *partition));
+    ranges.retain(|range| partitions.contains(&range.partition));
+    reader.letters(&ranges, |letter| {
+        cases.remove(&(letter.place.partition, letter.id));
+        if cases.is_empty() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })
 }

@@ -7,7 +7,7 @@ use super::outcomes::{Outcomes, preview_or_outcomes};
 use super::{Context, MAX_LISTED, Request, not_prepared};
 use crate::audit::AuditLog;
 use crate::dlq::change::{
-    CaseChange, CaseSelection, ClosedState, DEFAULT_LEASE, InvalidChange, digest, prepare_changes,
+    CaseChange, CaseSelection, ClosedState, DEFAULT_LEASE, InvalidChange, prepare_changes,
 };
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
@@ -175,31 +175,28 @@ impl ChangeRequest {
             claim_version: self.claim_version,
         };
         let hint = "set `cases`, or `state` to select all cases in a state";
-        let mut requests = prepare_changes(client, change, &selection, action.actor)
+        let changes = prepare_changes(client, change, &selection, action.actor)
             .map_err(|error| not_prepared(error, hint))?;
+        let digest = changes.digest();
         if !self.yes {
-            let preview = RequestPreview::of(&requests);
-            let cases = preview
-                .requests
-                .iter()
-                .take(MAX_LISTED)
-                .map(|request| PreviewedCase {
-                    subject: request.subject.clone(),
-                    obstacle: request.obstacle.clone(),
-                    maybe_overtaken: request.is_maybe_overtaken.then_some(true),
-                });
-            let keys = ReleasedKeys::of(requests.iter().filter_map(|request| request.releases));
-            let [releases, backlog] = change.backlog().split(keys);
+            let preview = RequestPreview::of(changes.into_requests(), MAX_LISTED);
+            let cases = preview.listed.into_iter().map(|request| PreviewedCase {
+                subject: request.subject,
+                obstacle: request.obstacle,
+                maybe_overtaken: request.is_maybe_overtaken.then_some(true),
+            });
+            let [releases, backlog] = change.backlog().split(preview.released);
             return Ok(ChangeReply::Preview(ChangePreview {
-                matched: requests.len(),
+                matched: preview.matched,
                 refused: preview.refused,
                 cases: cases.collect(),
                 releases,
                 backlog,
-                digest: digest(&requests),
+                digest,
             }));
         }
-        AuditLog::new(client).check_digest(action, self.digest.as_ref(), &digest(&requests))?;
+        AuditLog::new(client).check_digest(action, self.digest.as_ref(), &digest)?;
+        let mut requests = Vec::from_iter(changes.into_requests());
         // The preview listed these as refused, and a claim can expire before the worker reads the
         // request.
         requests.retain(|request| self.digest.is_none() || request.obstacle.is_none());
