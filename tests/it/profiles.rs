@@ -3,11 +3,11 @@
 use toml::{Table, Value};
 
 #[test]
-fn the_production_profile_optimises_every_crate_that_cargo_install_does_not() {
+fn the_production_profile_fully_optimises_the_crates_that_work_on_every_record() {
     let manifest: Table = include_str!("../../Cargo.toml").parse().unwrap();
     let profiles = &manifest["profile"];
     let production = &profiles["production"];
-    assert_eq!(production["opt-level"], Value::Integer(3));
+    assert_eq!(production["inherits"].as_str(), Some("release"));
 
     for (name, inherited) in profiles["release"]["package"].as_table().unwrap() {
         let own = production.get("package").and_then(|all| all.get(name));

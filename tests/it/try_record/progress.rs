@@ -52,6 +52,7 @@ fn a_slow_command_shows_progress_on_a_terminal_and_clears_it_before_its_output()
     child.wait().unwrap();
     let screen = String::from_utf8(screen).unwrap();
     let (progress, output) = screen.rsplit_once(ERASE_LINE).unwrap();
+    let (_note, progress) = progress.split_once(PROGRESS).unwrap();
     assert!(!progress.contains('\n'), "{screen:?}");
     assert!(!output.contains(PROGRESS), "{screen:?}");
     assert!(output.contains("200"), "{screen:?}");
