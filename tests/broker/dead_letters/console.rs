@@ -85,7 +85,7 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
         see ≤ 2 due .* Paused · task 0 · by olga .* Lag from \d\d:\d\d:\d\d until now .* Paused from
         screenshot live-pipeline
         click ≤ 2 due
-        see source records have no outcome yet .* broken .* late",
+        see source records have no outcome yet.* broken .* late",
     );
     assert_eq!(incident.calls().len(), calls, "a pause stops the calls");
     drive(
