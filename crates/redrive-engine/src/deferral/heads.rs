@@ -71,6 +71,19 @@ impl Deferral {
         has_woken
     }
 
+    /// Like [`Self::wake_key`], while the key still has its owner. A record that gave its memory to other
+    /// keys keeps waiting, or two such records would displace each other for ever.
+    pub(crate) fn wake_loaded(&mut self, key: KeyHash) {
+        let line = (key, Offset(i64::MIN))..=(key, END);
+        let positions = self.awaiting_owner.range(line).map(|(_, at)| *at);
+        for position in Vec::from_iter(positions) {
+            if self.picked.get(&position) == Some(&Stage::Loaded) {
+                self.awaiting_owner.remove(&(key, position));
+                self.wake(position);
+            }
+        }
+    }
+
     /// A source record of this key was settled. The key's deferred records wait for its commit.
     pub(crate) fn on_source_settled(&mut self, key: KeyDigest, offset: Offset) {
         if self.keys.after(key, offset).is_some() {

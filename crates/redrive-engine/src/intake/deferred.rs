@@ -114,7 +114,7 @@ pub(super) fn release(
         let waiters = task.dispatch.awaiting_job_slot();
         let keys: Vec<_> = waiters.filter_map(|id| task.waiting(id)?.key).collect();
         for key in keys {
-            task.deferral.wake_key(key);
+            task.deferral.wake_loaded(key);
         }
     }
     if task.deferral.is_idle() || !task.is_active(Lane::Held) {

@@ -351,4 +351,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_017_073,
     // A record that waited for a job slot filled the window, and the slot's holder was a deferred retry.
     5_000_020_405,
+    // Two deferred records whose keys waited for a job slot displaced each other from memory for ever.
+    5_000_021_019,
 ];
