@@ -29,8 +29,8 @@ use redrive_topology::model::{Kafka, Pipeline};
 
 /// Backoff between attempts to resolve an unknown outcome.
 const PAUSE: Duration = Duration::from_secs(1);
-/// After this long without a job, the transactor gives up its threads. It then serves the producers'
-/// logs, errors and statistics at this interval.
+/// After this long without a job, the transactor gives up its thread. It then checks at this interval
+/// whether a producer can close.
 const IDLE: Duration = Duration::from_secs(2);
 
 mod compression;
@@ -267,19 +267,12 @@ impl TransactorLoop {
                 Ok(job) => job,
                 Err(RecvTimeoutError::Timeout) => {
                     self.slots.poll();
-                    self.slots.rest();
+                    self.slots.close_if_idle();
                     return Some(IDLE);
                 }
                 Err(RecvTimeoutError::Disconnected) => return None,
             };
             wait = IDLE;
-            while let Err(error) = self.slots.resume() {
-                tracing::warn!(%error, "cannot start the thread of a producer: its transaction waits");
-                if self.ending.is_cancelled() {
-                    return None;
-                }
-                thread::sleep(PAUSE);
-            }
             // Borrowed, so that the records are freed after the result is sent, while the worker
             // builds the next transaction.
             let answered = match job {

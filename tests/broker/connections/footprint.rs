@@ -5,6 +5,7 @@ use std::thread;
 use redrive_testkit::process::Footprint;
 
 use crate::binary::Binary;
+use crate::fixture::{Plan, TestPipeline};
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -21,8 +22,8 @@ const PROCESS: Footprint = Footprint {
 /// The counts in docs/operations/platform.md, plus the client that describes the group, so that the test need
 /// not wait for it to close. One more consumer exceeds them even without that client.
 const PIPELINE: Footprint = Footprint {
-    threads: 17 + 3,
-    sockets: 8 + 1,
+    threads: 13 + 3,
+    sockets: 6 + 1,
 };
 
 #[test]
@@ -30,7 +31,8 @@ fn an_idle_pipeline_keeps_only_the_documented_threads_and_sockets() {
     let kafka = Kafka::shared();
     let probes = Probes::on_free_port();
     let mut drafts: Vec<_> = (0..PIPELINES)
-        .map(|_| TopologyBuilder::new(kafka, 1).listen(probes.address()))
+        .map(|_| TopologyBuilder::new(kafka, 1).default_timeouts())
+        .map(|draft| draft.listen(probes.address()))
         .collect();
     let app = kafka.name("app");
     let mut topology = String::new();
@@ -61,4 +63,27 @@ fn an_idle_pipeline_keeps_only_the_documented_threads_and_sockets() {
             && found.sockets <= PROCESS.sockets + PIPELINES * PIPELINE.sockets
     });
     assert_eq!(process.end().code(), Some(0));
+}
+
+#[test]
+fn a_worker_that_has_closed_its_producer_commits_the_next_records() {
+    let test = TestPipeline::with(|draft| draft.default_timeouts().tiers(&["500ms"]));
+    let (process, log) = test.run_captured(0);
+    let has_producer = || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap();
+        threads.flatten().any(|thread| {
+            let name = std::fs::read_to_string(thread.path().join("comm"));
+            name.is_ok_and(|name| name.trim_end() == "producer-poll")
+        })
+    };
+    test.send(100, Plan::mixed);
+    test.drain();
+    assert!(has_producer());
+
+    eventually("the producer closes", || !has_producer());
+    test.send(100, Plan::mixed);
+    test.drain();
+
+    test.close([process]);
+    assert!(!log.contents().contains("recreated"), "{}", log.contents());
 }

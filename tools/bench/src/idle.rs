@@ -25,8 +25,8 @@ const PIPELINES: u32 = 50;
 
 const FURTHER: &str = "each further pipeline";
 
-/// The wait for the clients of the startup to close after all tasks are running.
-pub(crate) const SETTLE: Duration = Duration::from_secs(20);
+/// The wait for the producers and the clients of the startup to close after all tasks are running.
+pub(crate) const SETTLE: Duration = Duration::from_secs(40);
 pub(crate) const ROUND: Duration = Duration::from_secs(6);
 
 pub(crate) fn cpu(stage: &Bench) -> Result<Table> {

@@ -1,7 +1,6 @@
 //! Wraps one producer and classifies its errors by the required reaction.
 
 use std::cell::Cell;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,10 +137,8 @@ impl Producer {
     pub(crate) fn make(config: &ClientConfig, kafka: &Kafka) -> Result<Self, SettingsError> {
         let client: WatchedClient<BaseProducer<_>> =
             config::create(config, DeliveryReports::default(), kafka)?;
-        let mut poll_thread = PollThread::default();
-        poll_thread
-            .start(&client)
-            .map_err(|error| SettingsError::Together {
+        let poll_thread =
+            PollThread::start(Arc::clone(&client)).map_err(|error| SettingsError::Together {
                 detail: error.to_string(),
             })?;
         let timeout = config.get("transaction.timeout.ms");
@@ -152,17 +149,6 @@ impl Producer {
             timeout: Duration::from_millis(timeout.unwrap_or(0)),
             stage: Cell::new(Stage::Idle),
         })
-    }
-
-    /// Stops the thread that runs the callbacks, and runs those that are due. Until [`Self::resume`],
-    /// the producer stays connected and initialised, but must not send.
-    pub(crate) fn rest(&mut self) {
-        self.poll_thread.stop();
-        self.poll_thread.catch_up(&self.client);
-    }
-
-    pub(crate) fn resume(&mut self) -> io::Result<()> {
-        self.poll_thread.start(&self.client)
     }
 
     /// Has no effect on a topic that the producer has already used.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, mem, thread};
+use std::{mem, thread};
 
 use crate::client::background::CancelFlag;
 use crate::client::config::{self, SettingsError};
@@ -27,6 +27,10 @@ const TRY: Duration = Duration::from_millis(500);
 /// Backoff after an attempt that failed immediately.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// The first producer closes after this many transaction timeouts without a transaction: 30 s by
+/// default. It has a thread for every broker, and opening it again delays one commit by about 0.1 s.
+const IDLE_TIMEOUTS: u32 = 3;
+
 /// Whether to keep trying to initialise a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryDecision {
@@ -43,8 +47,9 @@ pub(super) enum ReinitError {
     Never(String),
 }
 
-/// One producer, or two that alternate under load. A discarded producer is recreated before either
-/// one begins a transaction, because its open transaction would block all readers.
+/// One producer, two that alternate under load, or none while the worker is idle. A discarded producer
+/// is recreated before either one begins a transaction, because its open transaction would block all
+/// readers.
 pub(super) struct ProducerPair {
     settings: Arc<TransactorSettings>,
     telemetry: Arc<Telemetry>,
@@ -52,6 +57,8 @@ pub(super) struct ProducerPair {
     second: SlotState,
     /// The slot of the latest transaction.
     latest: Slot,
+    /// The time since the latest transaction began.
+    unused: MonotonicTimer,
     load: Load,
     compression: OutputCompression,
     coordinator: CoordinatorStatus,
@@ -60,7 +67,7 @@ pub(super) struct ProducerPair {
     unfinished: Option<(Slot, Producer)>,
 }
 
-/// A slot is closed or reopened only while the other one is active.
+/// A slot opens in the background only while the other one is active.
 enum SlotState {
     Active(Producer, Levels),
     /// The id has no open transaction.
@@ -91,6 +98,7 @@ impl ProducerPair {
             first: SlotState::Closed,
             second: SlotState::Closed,
             latest: Slot::First,
+            unused: MonotonicTimer::start(),
             load: Load::default(),
             coordinator: CoordinatorStatus::default(),
             unfinished: None,
@@ -107,6 +115,7 @@ impl ProducerPair {
     /// Returns the slot for the next transaction.
     pub(super) fn next_slot(&mut self) -> Slot {
         self.load.on_begin();
+        self.unused = MonotonicTimer::start();
         if self.producer(other(self.latest)).is_some() {
             self.latest = other(self.latest);
         }
@@ -158,22 +167,15 @@ impl ProducerPair {
         }
     }
 
-    /// See [`Producer::rest`].
-    pub(super) fn rest(&mut self) {
-        self.active_producers().for_each(Producer::rest);
-    }
-
-    /// See [`Producer::resume`].
-    pub(super) fn resume(&mut self) -> io::Result<()> {
-        self.active_producers().try_for_each(Producer::resume)
-    }
-
-    fn active_producers(&mut self) -> impl Iterator<Item = &mut Producer> {
-        let slots = [&mut self.first, &mut self.second].into_iter();
-        slots.filter_map(|state| match state {
-            SlotState::Active(producer, _) => Some(producer),
-            SlotState::Closed | SlotState::Opening(_) | SlotState::Empty { .. } => None,
-        })
+    /// Closes the last producer of an idle worker. [`Self::reinit`] opens it again.
+    pub(super) fn close_if_idle(&mut self) {
+        let timeout = self.settings.pipeline.policy.flow.transaction_timeout;
+        if self.unused.elapsed() >= timeout.saturating_mul(IDLE_TIMEOUTS)
+            && matches!(self.first, SlotState::Active(..))
+            && matches!(self.second, SlotState::Closed)
+        {
+            self.close(Slot::First);
+        }
     }
 
     /// Restores the compression of a topic for all new producers. Returns whether the producer of the
@@ -261,10 +263,16 @@ impl ProducerPair {
         }
     }
 
-    /// Recreates discarded producers, which ends their open transactions.
+    /// Recreates discarded producers, which ends their open transactions. Also opens the first
+    /// producer after an idle period.
     pub(super) fn reinit(&mut self, ending: &CancelFlag) -> Result<(), ReinitError> {
         for slot in [Slot::First, Slot::Second] {
-            if !matches!(self.place(slot), SlotState::Empty { .. }) {
+            let is_needed = match self.place(slot) {
+                SlotState::Empty { .. } => true,
+                SlotState::Closed => slot == Slot::First,
+                SlotState::Active(..) | SlotState::Opening(_) => false,
+            };
+            if !is_needed {
                 continue;
             }
             fail_point!(BeforeRemake);

@@ -13,8 +13,7 @@ use rdkafka::producer::{BaseProducer, Producer as _, ProducerContext};
 
 use crate::client::raw::main_queue::{self, MainQueue};
 
-/// Polls a producer until this is stopped or dropped.
-#[derive(Default)]
+/// Polls a producer until this is dropped.
 pub(super) struct PollThread {
     stop: Arc<AtomicBool>,
     /// Locked while a callback runs.
@@ -23,20 +22,13 @@ pub(super) struct PollThread {
 }
 
 impl PollThread {
-    /// Does nothing while the thread runs.
     pub(super) fn start<C: ProducerContext + 'static>(
-        &mut self,
-        producer: &Arc<BaseProducer<C>>,
-    ) -> io::Result<()> {
-        if self.thread.is_some() {
-            return Ok(());
-        }
-        // A connection that broke meanwhile must not count against the next transaction.
-        self.catch_up(producer);
-        self.stop.store(false, Ordering::Release);
-        let stopped = Arc::clone(&self.stop);
-        let shared = Arc::clone(&self.serving);
-        let producer = Arc::clone(producer);
+        producer: Arc<BaseProducer<C>>,
+    ) -> io::Result<Self> {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
+        let serving = Arc::new(Mutex::new(()));
+        let shared = Arc::clone(&serving);
         let poll = move || {
             let queue = MainQueue::watch(producer.client());
             while !stopped.load(Ordering::Acquire) {
@@ -51,17 +43,11 @@ impl PollThread {
         let thread = thread::Builder::new()
             .name("producer-poll".to_owned())
             .spawn(poll)?;
-        self.thread = Some(thread);
-        Ok(())
-    }
-
-    pub(super) fn stop(&mut self) {
-        self.stop.store(true, Ordering::Release);
-        if let Some(thread) = self.thread.take() {
-            thread.thread().unpark();
-            // The panic hook has already reported a panic.
-            let _ = thread.join();
-        }
+        Ok(Self {
+            stop,
+            serving,
+            thread: Some(thread),
+        })
     }
 
     /// Returns once the callbacks of all events so far have run.
@@ -75,6 +61,11 @@ impl PollThread {
 
 impl Drop for PollThread {
     fn drop(&mut self) {
-        self.stop();
+        self.stop.store(true, Ordering::Release);
+        if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
+            // The panic hook has already reported a panic.
+            let _ = thread.join();
+        }
     }
 }
