@@ -54,16 +54,12 @@ impl DlqCommonArgs {
         positional: &[String],
         file: FileFlag<'_>,
         out: &mut dyn Write,
-        command: impl Fn(&DlqContext, &mut dyn Write) -> Result<ExitCode>,
+        command: impl Fn(&DlqContext, &mut dyn Write) -> Result<ExitCode> + Sync,
     ) -> Result<ExitCode> {
         if self.names_pipeline(positional) || topology.pipelines.len() < 2 {
             return command(&self.open(topology, positional, file)?, out);
         }
-        let names = topology
-            .pipelines
-            .iter()
-            .map(|pipeline| pipeline.name.as_str());
-        each_pipeline::run(names, self.output, out, |name, out| {
+        each_pipeline::run(&names_in(topology), self.output, out, |name, out| {
             let mut context = DlqContext::open(topology, Some(name), self.output, file)?;
             context.is_one_of_many = true;
             command(&context, out)
@@ -80,11 +76,13 @@ impl DlqCommonArgs {
     ) -> Result<DlqContext> {
         let mut owners = Vec::new();
         if !self.names_pipeline(positional) && topology.pipelines.len() > 1 && !cases.is_empty() {
-            for pipeline in &topology.pipelines {
-                let context = DlqContext::open(topology, Some(&pipeline.name), self.output, file)?;
-                if CaseReader::of(&context.client, &DlqSource::Own).has_any(cases)? {
-                    owners.push(context);
-                }
+            let if_owner = |name: &str| -> Result<Option<DlqContext>> {
+                let context = DlqContext::open(topology, Some(name), self.output, file)?;
+                let has_any = CaseReader::of(&context.client, &DlqSource::Own).has_any(cases)?;
+                Ok(has_any.then_some(context))
+            };
+            for owner in each_pipeline::map(&names_in(topology), if_owner) {
+                owners.extend(owner?);
             }
             if owners.is_empty() {
                 let why = format!("nothing matches: no such case\nhint: redrive dlq groups{file}");
@@ -112,6 +110,11 @@ impl DlqCommonArgs {
         let name = pipeline_arg::named(topology, self.pipeline.iter().chain(positional))?;
         DlqContext::open(topology, name, self.output, file)
     }
+}
+
+fn names_in(topology: &Topology) -> Vec<&str> {
+    let pipelines = topology.pipelines.iter();
+    pipelines.map(|pipeline| pipeline.name.as_str()).collect()
 }
 
 impl DlqContext {

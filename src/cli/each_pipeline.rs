@@ -7,23 +7,30 @@ use anyhow::Result;
 
 use crate::cli::check::OutputFormat;
 use crate::cli::{BadInput, format_error, print_stderr};
+use redrive_ops::concurrent;
 use redrive_ops::error::DlqError;
+
+/// The pipelines that are read at a time. Each has its own clients, and its own memory for a scan.
+const AT_ONCE: usize = 8;
 
 /// Calls `command` with each name. Pipelines in which nothing matches are left out, and that is an
 /// error only if it is so in all. Input that fits only some pipelines is a warning for the others.
-pub(super) fn run<'a>(
-    pipelines: impl IntoIterator<Item = &'a str>,
+pub(super) fn run(
+    pipelines: &[&str],
     output: OutputFormat,
     out: &mut dyn Write,
-    mut command: impl FnMut(&str, &mut dyn Write) -> Result<ExitCode>,
+    command: impl Fn(&str, &mut dyn Write) -> Result<ExitCode> + Sync,
 ) -> Result<ExitCode> {
     let mut code = None;
     let mut not_found = Vec::new();
     let mut invalid = Vec::new();
-    for name in pipelines {
+    let results = map(pipelines, |name| {
         let mut printed = Vec::new();
-        match command(name, &mut printed) {
-            Ok(own) => {
+        command(name, &mut printed).map(|code| (code, printed))
+    });
+    for (name, result) in pipelines.iter().zip(results) {
+        match result {
+            Ok((own, printed)) => {
                 code = code
                     .filter(|earlier| *earlier != ExitCode::SUCCESS)
                     .or(Some(own));
@@ -63,6 +70,16 @@ pub(super) fn run<'a>(
     })
 }
 
+/// Calls `read` for a few pipelines at a time, and yields the results in the order of the names.
+pub(super) fn map<R: Send>(
+    pipelines: &[&str],
+    read: impl Fn(&str) -> R + Sync,
+) -> impl Iterator<Item = R> {
+    pipelines
+        .chunks(AT_ONCE)
+        .flat_map(move |names| concurrent::map(names, |name| read(name)))
+}
+
 /// A pipeline with nothing to list takes one line.
 fn print_text(name: &str, text: &str, out: &mut dyn Write) -> io::Result<()> {
     let mut lines = text.lines().filter(|line| !line.starts_with("next: "));
@@ -74,6 +91,9 @@ fn print_text(name: &str, text: &str, out: &mut dyn Write) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+    use std::thread;
+
     use super::*;
 
     /// Each name says what its pipeline returns.
@@ -86,9 +106,19 @@ mod tests {
             "down" => Err(anyhow::anyhow!("no broker")),
             _ => Err(DlqError::NotFound(format!("no\nhint: x --pipeline {name}")).into()),
         };
-        let done = run(names.iter().copied(), OutputFormat::Text, &mut out, command);
+        let done = run(names, OutputFormat::Text, &mut out, command);
         done.map(|_| String::from_utf8(out).unwrap())
             .map_err(|error| format_error(&error))
+    }
+
+    #[test]
+    fn pipelines_are_read_side_by_side_and_printed_in_their_order() {
+        let names = Vec::from_iter((0..AT_ONCE * 2).map(|number| number.to_string()));
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        let results = map(&names, |name| (name.to_owned(), thread::current().id()));
+        let (read, threads): (Vec<_>, Vec<_>) = results.unzip();
+        assert_eq!(read, names);
+        assert_eq!(HashSet::<_>::from_iter(&threads[..AT_ONCE]).len(), AT_ONCE);
     }
 
     #[test]

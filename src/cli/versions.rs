@@ -4,6 +4,7 @@
 
 use std::io::Write;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -131,13 +132,19 @@ pub(crate) fn run(
         return run_in(args, named, topology, file, out);
     }
     // A key needs to be known in only one pipeline.
-    let mut has_key = false;
-    let code = each_pipeline::run(names, common.output, out, |name, out| {
+    let has_key = AtomicBool::new(false);
+    let code = each_pipeline::run(&names, common.output, out, |name, out| {
         let code = run_in(args, Some(name.to_owned()), topology, file, out)?;
-        has_key |= command.is_none() && code == ExitCode::SUCCESS;
+        if command.is_none() && code == ExitCode::SUCCESS {
+            has_key.store(true, Ordering::Relaxed);
+        }
         Ok(code)
     })?;
-    Ok(if has_key { ExitCode::SUCCESS } else { code })
+    Ok(if has_key.into_inner() {
+        ExitCode::SUCCESS
+    } else {
+        code
+    })
 }
 
 fn run_in(

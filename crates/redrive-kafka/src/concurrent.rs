@@ -6,30 +6,40 @@ use std::{panic, thread};
 const MOST_THREADS: usize = 64;
 
 /// Applies `call` to each item, and returns the results in the order of the items.
-pub fn map<'a, T: Sync, R: Send>(items: &'a [T], call: impl Fn(&'a T) -> R + Sync) -> Vec<R> {
-    let shares = in_shares(items, |share| Vec::from_iter(share.iter().map(&call)));
+pub fn map<T: Send, R: Send>(
+    items: impl IntoIterator<Item = T>,
+    call: impl Fn(T) -> R + Sync,
+) -> Vec<R> {
+    let shares = in_shares(items, |share| Vec::from_iter(share.into_iter().map(&call)));
     shares.into_iter().flatten().collect()
 }
 
 /// Like [`map`], but returns the error of the first item that has one. A thread makes no further
 /// call after an error, so an outage costs one timeout.
-pub(crate) fn try_map<'a, T: Sync, R: Send, E: Send>(
-    items: &'a [T],
-    call: impl Fn(&'a T) -> Result<R, E> + Sync,
+pub(crate) fn try_map<T: Send, R: Send, E: Send>(
+    items: impl IntoIterator<Item = T>,
+    call: impl Fn(T) -> Result<R, E> + Sync,
 ) -> Result<Vec<R>, E> {
-    let shares = in_shares(items, |share| share.iter().map(&call).collect());
+    let shares = in_shares(items, |share| share.into_iter().map(&call).collect());
     let shares: Result<Vec<Vec<R>>, E> = shares.into_iter().collect();
     Ok(shares?.into_iter().flatten().collect())
 }
 
 /// Gives each thread a run of the items. The last one goes to this thread.
-fn in_shares<'a, T: Sync, R: Send>(items: &'a [T], work: impl Fn(&'a [T]) -> R + Sync) -> Vec<R> {
-    let mut shares = items.chunks(items.len().div_ceil(MOST_THREADS).max(1));
-    let last = shares.next_back();
+fn in_shares<T: Send, R: Send>(
+    items: impl IntoIterator<Item = T>,
+    work: impl Fn(Vec<T>) -> R + Sync,
+) -> Vec<R> {
+    let mut items = Vec::from_iter(items).into_iter();
+    let size = items.len().div_ceil(MOST_THREADS);
     let work = &work;
     thread::scope(|scope| {
-        let threads = Vec::from_iter(shares.map(|share| scope.spawn(move || work(share))));
-        let last = last.map(work);
+        let mut threads = Vec::new();
+        while items.len() > size {
+            let share = items.by_ref().take(size).collect();
+            threads.push(scope.spawn(move || work(share)));
+        }
+        let last = work(items.collect());
         threads
             .into_iter()
             .map(|thread| {
@@ -37,7 +47,7 @@ fn in_shares<'a, T: Sync, R: Send>(items: &'a [T], work: impl Fn(&'a [T]) -> R +
                     .join()
                     .unwrap_or_else(|bug| panic::resume_unwind(bug))
             })
-            .chain(last)
+            .chain([last])
             .collect()
     })
 }

@@ -31,3 +31,5 @@ pub mod source;
 pub mod sources;
 pub mod topics;
 pub mod warning;
+
+pub use redrive_kafka::concurrent;

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::time::Duration;
-use std::{panic, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
@@ -17,6 +16,7 @@ use crate::lag::{consumer, heartbeat};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::OffsetFetcher;
 use redrive_kafka::client::error::AdminError;
+use redrive_kafka::concurrent;
 use redrive_kafka::operator::heartbeat::{HeartbeatConsumer, Written};
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
@@ -133,20 +133,8 @@ impl Collector {
             subscriber_error: self.subscriber.trouble(),
             detail,
         };
-        let pipelines: Vec<PipelineLag> = thread::scope(|scope| {
-            let threads: Vec<_> = self
-                .pipelines
-                .iter_mut()
-                .map(|(gauge, tracker)| scope.spawn(|| look.at(gauge, tracker)))
-                .collect();
-            threads
-                .into_iter()
-                .map(|thread| {
-                    thread
-                        .join()
-                        .unwrap_or_else(|bug| panic::resume_unwind(bug))
-                })
-                .collect()
+        let pipelines = concurrent::map(&mut self.pipelines, |(gauge, tracker)| {
+            look.at(gauge, tracker)
         });
         let times = |each: Duration, count: usize| {
             each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
@@ -168,8 +156,9 @@ impl Collector {
 
 /// Whether a second sample would add nothing.
 fn is_conclusive(lag: &PipelineLag) -> bool {
+    let may_lack_heartbeat = lag.exit_code != 0 && lag.evidence.is_halted;
     lag.total
-        .is_none_or(|total| total.due == 0 && total.uncommitted == 0 && lag.exit_code == 0)
+        .is_none_or(|total| total.due == 0 && total.uncommitted == 0 && !may_lack_heartbeat)
 }
 
 /// One refresh.
@@ -258,4 +247,29 @@ fn timeline(gauge: &OffsetFetcher, tracker: &Tracker, now: Timestamp) -> Option<
         })
     };
     TIMELINE.into_iter().map(upcoming).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lag::report::LagNumbers;
+
+    #[test]
+    fn a_critical_problem_needs_a_second_sample_only_for_a_rate_or_a_missing_heartbeat() {
+        let is_conclusive_with = |due, is_halted| {
+            let mut lag = PipelineLag {
+                total: Some(LagNumbers {
+                    due,
+                    ..LagNumbers::default()
+                }),
+                exit_code: 1,
+                ..PipelineLag::default()
+            };
+            lag.evidence.is_halted = is_halted;
+            is_conclusive(&lag)
+        };
+        assert!(is_conclusive_with(0, false));
+        assert!(!is_conclusive_with(1, false));
+        assert!(!is_conclusive_with(0, true));
+    }
 }
