@@ -34,7 +34,7 @@ pub mod stop_keys;
 pub mod tally;
 pub mod verify;
 
-use collect::{KeySelection, StateCollector};
+use collect::StateCollector;
 use decoder::KeyDecoder;
 use key_format::{KeyEncoding, KeyTopics};
 use list::HeldKeyList;
@@ -241,7 +241,7 @@ impl<'a> KeyReader<'a> {
 
     /// A collector without state, which can show these keys.
     fn names_of(&mut self, keys: impl Iterator<Item = Vec<u8>>) -> StateCollector {
-        let mut names = StateCollector::new(KeySelection::Keys(keys.collect()));
+        let mut names = StateCollector::new(keys.collect());
         names.topics = self.topics.clone();
         self.decoder.add_decoded(&mut names);
         names
@@ -252,7 +252,7 @@ impl<'a> KeyReader<'a> {
         keys: BTreeSet<Vec<u8>>,
         max_held: usize,
     ) -> Result<StateCollector, DlqError> {
-        let mut state = StateCollector::new(KeySelection::Keys(keys));
+        let mut state = StateCollector::new(keys);
         state.max_held = max_held.max(1);
         state.uses_offsets = self.pipeline.policy.order.uses_offsets();
         state.topics = self.topics.clone();

@@ -190,7 +190,7 @@ fn print_held(key: &KeyReport, out: &mut dyn Write) -> io::Result<()> {
             || format!("place {}", held.place),
             |version| format!("version {version}"),
         );
-        let origin = held.origin.as_deref().unwrap_or_default();
+        let origin = &held.origin;
         writeln!(
             out,
             "  held     {what} ({origin}) since {}: {}",

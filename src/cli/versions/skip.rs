@@ -161,7 +161,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use redrive_ops::keys::collect::{KeySelection, StateCollector};
+    use redrive_ops::keys::collect::StateCollector;
     use redrive_ops::keys::fixture::Log;
 
     #[test]
@@ -171,7 +171,7 @@ mod tests {
             .held(3, "k", 6, 1)
             .held(3, "k", 8, 1)
             .held(3, "k", 9, 1);
-        let mut gathered = StateCollector::new(KeySelection::Keys(BTreeSet::from([b"k".to_vec()])));
+        let mut gathered = StateCollector::new(BTreeSet::from([b"k".to_vec()]));
         log.read(|logged| gathered.take(logged));
         let asked = SkipPreview {
             skip: &Skip::of(&gathered, b"k".to_vec(), Partition(3), Version(7)),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::error::DlqError;
-use crate::keys::collect::{self, KeySelection, StateCollector};
+use crate::keys::collect;
 use crate::request::Backlog;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::name;
@@ -16,6 +16,17 @@ use redrive_kafka::operator::state_log::StateRecord;
 
 /// By task and order key.
 type Stops = BTreeMap<(Partition, Vec<u8>), Stop>;
+
+/// By task and order key. A close can select a million, so they have only what a backlog needs.
+type WaitingKeys = BTreeMap<(Partition, Vec<u8>), WaitingKey>;
+
+#[derive(Debug, Default)]
+struct WaitingKey {
+    stop: Option<CaseId>,
+    retries: Vec<Origin>,
+    /// The positions of its held records.
+    held: BTreeSet<i64>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct KeyHeads {
@@ -55,30 +66,26 @@ impl KeyHeads {
     ) -> Result<Self, DlqError> {
         let tasks = BTreeSet::from_iter(wanted.iter().map(Head::task));
         let is_read = |task: Partition| tasks.contains(&task);
-        let mut keys = BTreeSet::new();
+        let mut keys = WaitingKeys::new();
         if !wanted.is_empty() {
             read_state(client, is_read, |logged| {
-                keys.extend(key_behind(logged, wanted).map(<[u8]>::to_vec));
+                if let Some(key) = key_behind(logged, wanted) {
+                    keys.entry((logged.partition, key.to_vec())).or_default();
+                }
             })?;
         }
         if keys.is_empty() {
             return Ok(Self::default());
         }
-        let mut state = StateCollector::new(KeySelection::Held);
-        read_state(client, is_read, |logged| {
-            let entry = StateEntry::read(logged.key, logged.value);
-            if collect::key_of(&entry).is_some_and(|key| keys.contains(key)) {
-                state.take(logged);
-            }
-        })?;
-        let tasks = BTreeSet::from_iter(state.keys.keys().map(|(_, task)| *task));
+        read_state(client, is_read, |logged| take_entry(&mut keys, logged))?;
+        let tasks = BTreeSet::from_iter(keys.keys().map(|(task, _)| *task));
         let topic = &client.pipeline.state.name;
         let deferred = client.logs.deferred(topic, &Vec::from_iter(tasks))?;
         let deferred = deferred.iter().flat_map(|(task, records)| {
             let records = records.iter();
             records.filter_map(move |record| Some((*task, record.key?)))
         });
-        let mut heads = Self::of(state);
+        let mut heads = Self::of(keys);
         heads.add_deferred(deferred);
         Ok(heads)
     }
@@ -102,20 +109,20 @@ impl KeyHeads {
             .collect()
     }
 
-    fn of(state: StateCollector) -> Self {
+    fn of(keys: WaitingKeys) -> Self {
         let mut heads = Self::default();
-        for ((name, task), key) in state.keys {
+        for ((task, name), key) in keys {
             let backlog = Backlog {
                 key: name.into(),
                 records: key.held.len(),
             };
-            for retry in key.blockers.waiting {
+            for retry in key.retries {
                 heads
                     .backlogs
-                    .insert(Head::Retry(task, retry.origin), backlog.clone());
+                    .insert(Head::Retry(task, retry), backlog.clone());
             }
-            if let Some(stop) = key.stop {
-                heads.backlogs.insert(Head::Case(task, stop.case), backlog);
+            if let Some(case) = key.stop {
+                heads.backlogs.insert(Head::Case(task, case), backlog);
             }
         }
         heads
@@ -133,6 +140,29 @@ impl KeyHeads {
                 backlog.records += 1;
             }
         }
+    }
+}
+
+/// Applies an entry to its key, if that is one of `keys`.
+fn take_entry(keys: &mut WaitingKeys, logged: &StateRecord<'_>) {
+    let entry = StateEntry::read(logged.key, logged.value);
+    let key = collect::key_of(&entry).map(|key| (logged.partition, key.to_vec()));
+    let Some(key) = key.and_then(|key| keys.get_mut(&key)) else {
+        return;
+    };
+    match entry {
+        Ok(StateEntry::Held { position, held, .. }) if held.is_some() => {
+            key.held.insert(position);
+        }
+        Ok(StateEntry::Held { position, .. }) => {
+            key.held.remove(&position);
+        }
+        Ok(StateEntry::Blockers { blockers, .. }) => {
+            let retries = blockers.into_iter().flat_map(|blockers| blockers.waiting);
+            key.retries = retries.map(|retry| retry.origin).collect();
+        }
+        Ok(StateEntry::Stop { stop, .. }) => key.stop = stop.map(|stop| stop.case),
+        Ok(_) | Err(_) => {}
     }
 }
 
@@ -213,9 +243,11 @@ mod tests {
     use crate::keys::fixture::{AT, Log};
 
     fn heads(log: &Log) -> KeyHeads {
-        let mut state = StateCollector::new(KeySelection::Held);
-        log.read(|logged| state.take(logged));
-        KeyHeads::of(state)
+        let mut keys = WaitingKeys::from(
+            [b"a", b"b"].map(|key| ((Partition(3), key.to_vec()), WaitingKey::default())),
+        );
+        log.read(|logged| take_entry(&mut keys, logged));
+        KeyHeads::of(keys)
     }
 
     #[test]
@@ -236,6 +268,10 @@ mod tests {
         let log = Log::default()
             .stopped(3, "a", "orders/3/1#1")
             .held(3, "a", 0, 0)
+            .held(3, "a", 1, 0)
+            .held(3, "a", 1, 0)
+            .released(3, "a", 0)
+            .held(2, "a", 2, 0)
             .held(3, "b", 0, 0)
             .stopped(3, "a", "orders/3/1#2");
         let held = |task, case: &str| {

@@ -17,19 +17,10 @@ use redrive_core::state::{
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::state_log::StateRecord;
 
-/// Selects the state to collect.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeySelection {
-    /// The full state of these keys.
-    Keys(BTreeSet<Vec<u8>>),
-    /// Only the held and waiting records and the stops, for all keys.
-    Held,
-}
-
-/// The state collected so far.
+/// The state of some keys, as far as it is collected.
 #[derive(Debug)]
 pub struct StateCollector {
-    wanted: KeySelection,
+    pub(super) wanted: BTreeSet<Vec<u8>>,
     /// With offsets as versions, a key has no other state than its unresolved ones.
     pub(super) uses_offsets: bool,
     /// How many held records of a key are listed. At least 1.
@@ -37,7 +28,7 @@ pub struct StateCollector {
     pub(super) topics: KeyTopics,
     pub(super) input_topic: Option<TopicName>,
     /// By order key and task.
-    pub(crate) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
+    pub(super) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
     /// Each task's last recorded processing time.
     pub(super) clocks: BTreeMap<Partition, Duration>,
     /// The decoded form of keys that have a schema.
@@ -46,19 +37,19 @@ pub struct StateCollector {
 
 /// The state of one key in one task.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct CollectedKey {
+pub(super) struct CollectedKey {
     pub(super) applied: Option<AppliedVersion>,
     /// The newest version that may have taken effect. The applied version may have passed it.
     pub(super) attempted: Option<Version>,
     /// With offsets, the versions that wait in a tier or are dead letters, and are not stale.
     pub(super) unresolved: Vec<Version>,
     /// The first ones, by position in the key's queue.
-    pub(crate) held: BTreeMap<i64, HeldRecordInfo>,
+    pub(super) held: BTreeMap<i64, HeldRecordInfo>,
     pub(super) later: LaterRecords,
-    /// That of its last held record. It is read only with the full state.
+    /// That of its last held record.
     pub(super) tenant: Tenant,
-    pub(crate) blockers: Blockers,
-    pub(crate) stop: Option<Stop>,
+    pub(super) blockers: Blockers,
+    pub(super) stop: Option<Stop>,
     /// Entries that cannot be read, by their keys.
     pub(super) unreadable: BTreeMap<Vec<u8>, String>,
     pub(super) input_topic: Option<TopicName>,
@@ -75,14 +66,13 @@ pub(super) struct AppliedVersion {
 
 /// One held record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HeldRecordInfo {
+pub(super) struct HeldRecordInfo {
     /// When its entry was written.
     pub(super) since: Timestamp,
     /// The earliest time at which its gap times out, on the task's clock.
     pub(super) due: Duration,
-    /// The source record. `None` unless the full state was requested.
-    pub(super) origin: Option<Origin>,
-    /// `None` unless the full state was requested.
+    /// The source record.
+    pub(super) origin: Origin,
     pub(super) fate: Option<HeldFate>,
 }
 
@@ -134,7 +124,7 @@ impl CollectedKey {
 }
 
 impl StateCollector {
-    pub fn new(wanted: KeySelection) -> Self {
+    pub fn new(wanted: BTreeSet<Vec<u8>>) -> Self {
         Self {
             wanted,
             uses_offsets: false,
@@ -145,16 +135,6 @@ impl StateCollector {
             clocks: BTreeMap::new(),
             decoded: BTreeMap::new(),
         }
-    }
-
-    /// The keys with state, and the wanted keys without.
-    pub(super) fn all_keys(&self) -> BTreeSet<Vec<u8>> {
-        let mut keys = match &self.wanted {
-            KeySelection::Keys(wanted) => wanted.clone(),
-            KeySelection::Held => BTreeSet::new(),
-        };
-        keys.extend(self.keys.keys().map(|(key, _)| key.clone()));
-        keys
     }
 
     /// The source topic of a stored key.
@@ -189,22 +169,10 @@ impl StateCollector {
             );
             return;
         }
-        let Some(key) = key_of(&entry).filter(|key| self.topics.includes(key)) else {
+        let is_wanted = |key: &&[u8]| self.wanted.contains(*key) && self.topics.includes(key);
+        let Some(key) = key_of(&entry).filter(is_wanted) else {
             return;
         };
-        let whole = match &self.wanted {
-            KeySelection::Keys(wanted) if !wanted.contains(key) => return,
-            KeySelection::Keys(_) => true,
-            KeySelection::Held => false,
-        };
-        if !whole
-            && matches!(
-                entry,
-                Ok(StateEntry::Applied { .. } | StateEntry::Attempts(_)) | Err(_)
-            )
-        {
-            return;
-        }
         let at = (key.to_vec(), partition);
         let of_key = self.keys.entry(at.clone()).or_default();
         of_key.input_topic.clone_from(&self.input_topic);
@@ -217,12 +185,10 @@ impl StateCollector {
                 position: place,
                 held: Some(held),
                 ..
-            }) => match held_at(&held, logged, whole) {
+            }) => match held_at(&held, logged) {
                 Ok(held) => {
                     of_key.hold(place, held, self.max_held);
-                    if whole {
-                        of_key.tenant = Tenant::in_headers(&(logged.headers)());
-                    }
+                    of_key.tenant = Tenant::in_headers(&(logged.headers)());
                 }
                 Err(problem) => {
                     of_key.release(place);
@@ -334,18 +300,15 @@ fn applied_version(applied: &Applied<'_>) -> AppliedVersion {
     }
 }
 
-fn held_at(
-    held: &Held<'_>,
-    logged: &StateRecord<'_>,
-    whole: bool,
-) -> Result<HeldRecordInfo, String> {
-    let envelope = whole.then(|| held.envelope((logged.headers)()));
-    let envelope = envelope.transpose().map_err(|bad| bad.to_string())?;
+fn held_at(held: &Held<'_>, logged: &StateRecord<'_>) -> Result<HeldRecordInfo, String> {
+    let envelope = held
+        .envelope((logged.headers)())
+        .map_err(|bad| bad.to_string())?;
     Ok(HeldRecordInfo {
         since: logged.at,
         due: held.due,
-        fate: envelope.as_ref().and_then(HeldFate::of).cloned(),
-        origin: envelope.map(|envelope| envelope.origin),
+        fate: HeldFate::of(&envelope).cloned(),
+        origin: envelope.origin,
     })
 }
 
@@ -362,7 +325,7 @@ mod tests {
             .released(0, "k", 4)
             .released(0, "k", -2)
             .released(0, "k", -1);
-        let mut state = StateCollector::new(KeySelection::Keys(BTreeSet::from([b"k".to_vec()])));
+        let mut state = StateCollector::new(BTreeSet::from([b"k".to_vec()]));
         state.max_held = 2;
         log.read(|logged| state.take(logged));
         let key = state.keys.values().next().unwrap();
@@ -370,6 +333,7 @@ mod tests {
             (Vec::from_iter(key.held.keys()), key.held_count()),
             (vec![&3, &5], 3)
         );
-        assert!(key.held.values().all(|record| record.origin.is_some()));
+        let offsets = key.held.values().map(|record| record.origin.offset.0);
+        assert_eq!(Vec::from_iter(offsets), [3, 5]);
     }
 }

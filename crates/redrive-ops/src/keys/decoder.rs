@@ -122,11 +122,11 @@ impl KeyDecoder {
         if !self.renders() {
             return;
         }
-        for key in gathered.all_keys() {
-            match self.decode(gathered.topics.split(&key)) {
+        for key in &gathered.wanted {
+            match self.decode(gathered.topics.split(key)) {
                 Ok(decoded) => gathered
                     .decoded
-                    .extend(decoded.map(|decoded| (key, decoded.text()))),
+                    .extend(decoded.map(|decoded| (key.clone(), decoded.text()))),
                 Err(_) => return,
             }
         }

@@ -236,7 +236,7 @@ mod tests {
                 HeldRecordInfo {
                     since: at,
                     due: Duration::ZERO,
-                    origin: None,
+                    origin: origin(*place),
                     fate: None,
                 },
             )

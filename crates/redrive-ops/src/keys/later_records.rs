@@ -13,7 +13,7 @@ use super::collect::HeldRecordInfo;
 /// They are kept packed, because they move up when the ones before them are released.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct LaterRecords {
-    by_rank: CompactMap<u64, ((Timestamp, Duration), Option<Origin>)>,
+    by_rank: CompactMap<u64, ((Timestamp, Duration), Origin)>,
     /// Few records have one.
     fates: BTreeMap<i64, HeldFate>,
 }

@@ -121,7 +121,7 @@ pub struct OriginReport {
 pub struct HeldReport {
     pub place: i64,
     pub version: Option<i64>,
-    pub origin: Option<String>,
+    pub origin: String,
     pub since: i64,
     pub why: String,
     /// Processing time left. An upper bound, since the task's clock is recorded once a minute.
@@ -279,7 +279,7 @@ impl HeldReport {
         Self {
             place,
             version: counts.then_some(place),
-            origin: held.origin.as_ref().map(ToString::to_string),
+            origin: held.origin.to_string(),
             since: held.since.as_millis(),
             why: hold_reason::held(order, of_key, place),
             gap_left_ms: counts.then(|| millis(held.due.saturating_sub(clock))),

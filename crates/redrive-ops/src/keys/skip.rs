@@ -138,13 +138,12 @@ fn invalid(what: &str, hint: &str) -> DlqError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::collect::KeySelection;
     use crate::keys::fixture::{Log, without_mask};
     use crate::keys::key_format::KeyTopics;
     use redrive_core::config::sources::TopicPattern;
 
     fn task(log: &Log, named: Option<i32>) -> Result<Partition, String> {
-        let mut gathered = StateCollector::new(KeySelection::Keys(BTreeSet::from([b"k".to_vec()])));
+        let mut gathered = StateCollector::new(BTreeSet::from([b"k".to_vec()]));
         log.read(|logged| gathered.take(logged));
         task_of(&gathered, &without_mask().name("k"), named.map(Partition))
             .map_err(|error| error.to_string())
@@ -154,7 +153,7 @@ mod tests {
     fn a_key_of_two_source_topics_is_ambiguous() {
         let check = |pattern| {
             let wanted = BTreeSet::from([b"a/k".to_vec(), b"b/k".to_vec()]);
-            let mut gathered = StateCollector::new(KeySelection::Keys(wanted));
+            let mut gathered = StateCollector::new(wanted);
             gathered.topics = KeyTopics(Some(TopicPattern::new(pattern)));
             let log = Log::default()
                 .applied(0, "a/k", 4, 1)

@@ -1,10 +1,10 @@
 //! Finds the keys that have waited longest, in a state topic that can have millions.
 //!
 //! Any entry may be deleted later in the topic, so the oldest are known only at its end. Until then, an
-//! entry takes about 25 bytes: a hash of its key, and its time. The oldest keys mostly come first, so the
-//! names of the first ones are kept. The topic is read again only if the page lacks one.
+//! entry takes about 25 bytes: a hash of its key, and its time. Only the oldest keys so far keep their
+//! names. The topic is read again only if the page lacks one.
 
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 use redrive_core::record::position::Partition;
@@ -39,7 +39,10 @@ pub struct KeyTally {
     from: Option<Timestamp>,
     /// Since when each entry waits, and its number of retries or the due time of its gap.
     entries: CompactMap<(KeyId, Slot), (Timestamp, u64)>,
-    names: BTreeMap<KeyId, NamedKey>,
+    /// Each with the time of the entry that has added it.
+    names: BTreeMap<KeyId, (Timestamp, NamedKey)>,
+    /// The keys of `names`, oldest first.
+    named_since: BTreeSet<(Timestamp, KeyId)>,
     clocks: BTreeMap<Partition, Duration>,
 }
 
@@ -100,18 +103,41 @@ impl KeyTally {
         let id = id_of(key, logged.partition);
         self.entries.set(&(id, slot), value.as_ref());
         let is_named = self.names.contains_key(&id);
-        let has_room = self.names.len() < MOST_NAMES && key.len() <= LONGEST_NAME;
-        if value.is_some() && !is_named && has_room {
-            self.names.insert(id, NamedKey::new(key, logged.partition));
+        if let Some((since, _)) = value
+            && !is_named
+            && key.len() <= LONGEST_NAME
+            && self.make_room_for_name(since)
+        {
+            let named = NamedKey::new(key, logged.partition);
+            self.names.insert(id, (since, named));
+            self.named_since.insert((since, id));
         }
-        if let Some(named) = self.names.get_mut(&id) {
+        if let Some((_, named)) = self.names.get_mut(&id) {
             named.take(&entry);
         }
         if value.is_none() && is_named {
             let next = self.entries.iter_from(&(id, STOP)).next();
             if next.is_none_or(|((of, _), _)| of != id) {
-                self.names.remove(&id);
+                self.forget_name(id);
             }
+        }
+    }
+
+    /// Makes room by forgetting the newest name, if that is newer than `since`. Returns whether there is
+    /// room.
+    fn make_room_for_name(&mut self, since: Timestamp) -> bool {
+        if self.names.len() >= MOST_NAMES
+            && let Some(&(newest, id)) = self.named_since.last()
+            && since < newest
+        {
+            self.forget_name(id);
+        }
+        self.names.len() < MOST_NAMES
+    }
+
+    fn forget_name(&mut self, id: KeyId) {
+        if let Some((since, _)) = self.names.remove(&id) {
+            self.named_since.remove(&(since, id));
         }
     }
 
@@ -138,7 +164,7 @@ impl KeyTally {
             let name = self
                 .names
                 .get(&id)
-                .map(|named| (&named.key, named.partition));
+                .map(|(_, named)| (&named.key, named.partition));
             oldest.push((totals.since, name.is_none(), name, id, totals));
             if oldest.len() > limit {
                 oldest.pop();
@@ -147,9 +173,10 @@ impl KeyTally {
         }
         let oldest = oldest.into_sorted_vec();
         let order = oldest.iter().map(|(.., id, _)| *id).collect();
-        let rows = oldest
-            .into_iter()
-            .map(|(.., id, totals)| (id, (totals, self.names.get(&id).cloned())));
+        let rows = oldest.into_iter().map(|(.., id, totals)| {
+            let named = self.names.get(&id).map(|(_, named)| named.clone());
+            (id, (totals, named))
+        });
         KeyPage {
             rows: rows.collect(),
             order,
@@ -264,10 +291,8 @@ fn id_of(key: &[u8], partition: Partition) -> KeyId {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-    use crate::keys::collect::{KeySelection, StateCollector};
+    use crate::keys::collect::StateCollector;
     use crate::keys::fixture::{Log, strict, without_mask};
     use crate::keys::list::HeldKeyList;
 
@@ -301,12 +326,30 @@ mod tests {
         );
     }
 
+    #[test]
+    fn the_oldest_keys_need_no_second_reading_although_their_task_is_read_last() {
+        // Held records are stamped a second apart, and a stop has the time of the first.
+        let log = (0..=MOST_NAMES)
+            .fold(Log::default().clock(0, 0), |log, key| {
+                log.held(0, &key.to_string(), 0, 0)
+            })
+            .stopped(1, "oldest", "orders/1/1#1");
+        let mut tally = KeyTally::default();
+        log.read(|logged| tally.take(logged));
+        assert_eq!(tally.names.len(), MOST_NAMES);
+
+        let page = tally.into_page(2);
+        assert!(page.is_complete());
+        let keys = page.named().map(|(named, _)| named.key.as_slice());
+        assert_eq!(Vec::from_iter(keys), [&b"oldest"[..], b"0"]);
+    }
+
     fn listed(log: &Log, from: Option<Timestamp>, limit: usize) -> Vec<(Vec<u8>, i64)> {
         let mut tally = KeyTally::new(KeyTopics::default(), from);
         log.read(|logged| tally.take(logged));
         let mut page = tally.into_page(limit);
         log.read(|logged| page.take(logged));
-        let names = StateCollector::new(KeySelection::Keys(BTreeSet::new()));
+        let names = StateCollector::new(BTreeSet::new());
         let list = HeldKeyList::of("p", &strict(), &page, &names, &without_mask());
         let rows = list.keys.into_iter();
         rows.map(|row| (row.key_bytes, row.since)).collect()

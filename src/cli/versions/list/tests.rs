@@ -2,7 +2,7 @@
 
 use super::*;
 use redrive_core::config::policy::First;
-use redrive_ops::keys::collect::{KeySelection, StateCollector};
+use redrive_ops::keys::collect::StateCollector;
 use redrive_ops::keys::fixture::{AT, Log, counting, without_mask};
 use redrive_ops::keys::tally::KeyTally;
 
@@ -13,7 +13,7 @@ fn list(log: &Log, limit: usize) -> HeldKeyList {
         "payments",
         &counting(First::Any),
         &tally.into_page(limit),
-        &StateCollector::new(KeySelection::Keys(Default::default())),
+        &StateCollector::new(Default::default()),
         &without_mask(),
     )
 }

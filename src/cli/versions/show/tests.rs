@@ -9,12 +9,12 @@ use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::headers::Payload;
 use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::time::Timestamp;
-use redrive_ops::keys::collect::{KeySelection, StateCollector};
+use redrive_ops::keys::collect::StateCollector;
 use redrive_ops::keys::fixture::{AT, Log, counting, latest, strict, without_mask};
 
 fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> KeysReport {
     let wanted: BTreeSet<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
-    let mut gathered = StateCollector::new(KeySelection::Keys(wanted.clone()));
+    let mut gathered = StateCollector::new(wanted.clone());
     log.read(|logged| gathered.take(logged));
     KeysReport::of(
         "payments",

@@ -363,7 +363,7 @@ impl KeyState {
         let source = &context.client.pipeline().source;
         let text = |version: Option<i64>| version.map(|number| number.to_string());
         let held = report.held.into_iter().map(|held| HeldRecord {
-            origin: held.origin,
+            origin: Some(held.origin),
             version: text(held.version),
             since: held.since,
             why: held.why,
