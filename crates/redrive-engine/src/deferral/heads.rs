@@ -58,30 +58,26 @@ impl Deferral {
 
     /// Ends the wait of a record for the owner of this key. Returns whether one has waited.
     pub(crate) fn wake_key(&mut self, key: KeyHash) -> bool {
-        if self.awaiting_owner.is_empty() {
-            return false;
-        }
-        let line = (key, Offset(i64::MIN))..=(key, END);
-        let mut has_woken = false;
-        while let Some(&(_, position)) = self.awaiting_owner.range(line.clone()).next() {
-            self.awaiting_owner.remove(&(key, position));
-            self.wake(position);
-            has_woken = true;
-        }
-        has_woken
+        !self.awaiting_owner.is_empty() && self.wake_awaiting(key, |_| true)
     }
 
     /// Like [`Self::wake_key`], while the key still has its owner. A record that gave its memory to other
     /// keys keeps waiting, or two such records would displace each other for ever.
     pub(crate) fn wake_loaded(&mut self, key: KeyHash) {
+        self.wake_awaiting(key, |stage| stage == Some(&Stage::Loaded));
+    }
+
+    /// Wakes the chosen records that wait for the owner of this key. Returns whether there were any.
+    fn wake_awaiting(&mut self, key: KeyHash, is_chosen: impl Fn(Option<&Stage>) -> bool) -> bool {
         let line = (key, Offset(i64::MIN))..=(key, END);
-        let positions = self.awaiting_owner.range(line).map(|(_, at)| *at);
-        for position in Vec::from_iter(positions) {
-            if self.picked.get(&position) == Some(&Stage::Loaded) {
-                self.awaiting_owner.remove(&(key, position));
-                self.wake(position);
-            }
+        let woken: Vec<_> = self
+            .awaiting_owner
+            .extract_if(line, |(_, position)| is_chosen(self.picked.get(position)))
+            .collect();
+        for (_, position) in &woken {
+            self.wake(*position);
         }
+        !woken.is_empty()
     }
 
     /// A source record of this key was settled. The key's deferred records wait for its commit.
