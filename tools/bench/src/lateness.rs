@@ -29,7 +29,7 @@ pub(crate) fn of_waiting(stage: &Bench) -> Result<Table> {
         "Lateness: {due} records due at 1000/s, {waiting} more waiting"
     ));
     let endpoint = Endpoint::start(stage)?;
-    for _ in 0..stage.rounds {
+    for () in stage.turns([()]) {
         table.add(REDRIVE, run(stage, &endpoint, due, waiting)?);
     }
     table.want(REDRIVE, &[(Figure::P99Ms, Wanted::AtMost(20.0))]);

@@ -80,7 +80,7 @@ struct Options {
     /// Records of W1. Other loads are parts of it, and timed runs are shorter with fewer.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=20_000_000))]
     records: u32,
-    /// Durations and record counts of http-limit's latency, instructions, tail, peers-tail, hot-key, drain, zipf, idle, sources and memory, in percent. The targets assume 100.
+    /// Durations and record counts of http-latency, instructions, tail, peers-tail, hot-key, drain, zipf, idle, sources-at-rest and memory, in percent. The targets assume 100.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100))]
     size: u32,
     /// Runs each benchmark with these kinds of value. The default is json, and all for peers-defaults.
@@ -124,8 +124,10 @@ enum Part {
     Headline,
     /// HTTP calls with key order and an output, without and with 10% failures, beside Spring Kafka and parallel-consumer.
     MainJob,
-    /// A backlog to nginx, beside wrk and with tenants, the offset guard or batches. Also latency at 100 records per second.
+    /// A backlog to nginx, beside wrk and with tenants, the offset guard or batches.
     HttpLimit,
+    /// The latency to that handler at 100 records per second.
+    HttpLatency,
     /// W1 uncompressed, beside Kafka Streams, Spring Kafka and a bare loop.
     PeersW1,
     /// W2 uncompressed, beside Kafka Streams, Spring Kafka and a bare loop.
@@ -176,8 +178,10 @@ enum Part {
     Distant,
     /// The CPU use, memory, threads, sockets and Kafka requests of 50 idle pipelines, and of each further one.
     Idle,
-    /// What `sources` costs: throughput, latency, and the footprint of 100 and 1,000 topics.
+    /// The throughput of `sources` beside one `source`.
     Sources,
+    /// The same: latency, and the footprint of 100 and 1,000 topics.
+    SourcesAtRest,
     /// HTTP handlers that can do 10, 200 and 5,000 records per second.
     Capacity,
     /// How late waiting records are handled.
@@ -376,10 +380,8 @@ fn measure(
         // Its members are in the list.
         Part::Headline => {}
         Part::MainJob => tell(main_job::beside_peers(stage)?),
-        Part::HttpLimit => {
-            tell(http_limit::throughput(stage)?);
-            tell(http_limit::latency(stage)?);
-        }
+        Part::HttpLimit => tell(http_limit::throughput(stage)?),
+        Part::HttpLatency => tell(http_limit::latency(stage)?),
         Part::Instructions => tell(instructions::per_record(stage)?),
         Part::Scenarios => tell(scenarios::of_a_day(stage)?),
         Part::Interfaces => interfaces::at_two_sizes(stage, tell)?,
@@ -418,8 +420,8 @@ fn measure(
             tell(distant::latency(&far)?);
         }
         Part::Idle => tell(idle::cpu(stage)?),
-        Part::Sources => {
-            tell(sources::throughput(stage)?);
+        Part::Sources => tell(sources::throughput(stage)?),
+        Part::SourcesAtRest => {
             tell(sources::latency(stage)?);
             tell(sources::footprint(stage)?);
         }

@@ -55,16 +55,21 @@ impl Failing {
 
 pub(crate) fn beside_peers(stage: &Bench) -> Result<Table> {
     let records = stage.records / 5;
+    // Spring waits for the broker after each failure, and would take minutes for all records.
+    let for_spring = records / 10;
     let keys = KEYS.min(records / 10);
     let mut table = Table::new(format!(
-        "Main job: HTTP echo and an output, {records} records of {keys} keys; seconds until the last output; ms from a failure to its retry"
+        "Main job: HTTP echo and an output, {records} records of {keys} keys, or {for_spring} for Spring with failures; seconds until the last output; ms from a failure to its retry"
     ));
-    let plan = Plan::cycling(records, keys);
-    let source = plan.source(stage, PARTITIONS, "none")?;
-    let job = Job {
-        stage,
-        plan,
-        source,
+    let all = Job::load(stage, Plan::cycling(records, keys))?;
+    let few = Job::load(stage, Plan::cycling(for_spring, keys))?;
+    let by_peer = |peer, failing| match (peer, failing) {
+        (Peer::Spring, Failing::Tenth) => few.by_peer(peer, failing),
+        _ => all.by_peer(peer, failing),
+    };
+    let with_handler = Shape {
+        url: Some(String::new()),
+        ..Shape::default()
     };
     let mut rows = Vec::new();
     for failing in Failing::ALL {
@@ -74,8 +79,14 @@ pub(crate) fn beside_peers(stage: &Bench) -> Result<Table> {
     rows.retain(|(row, ..)| !stage.skips(row));
     for (row, peer, failing) in stage.turns(rows) {
         let run = match peer {
-            None => job.by_redrive(failing),
-            Some(peer) => job.by_warm_peer(peer, failing),
+            None => all.by_redrive(failing),
+            Some(peer) => {
+                peer.warm_up(stage, &with_handler, || {
+                    by_peer(peer, Failing::Tenth)?;
+                    by_peer(peer, Failing::None)
+                })?;
+                by_peer(peer, failing)
+            }
         };
         table.add(&row, run.context(row.clone())?);
     }
@@ -88,14 +99,23 @@ pub(crate) fn beside_peers(stage: &Bench) -> Result<Table> {
     Ok(table)
 }
 
-/// The source that all programs read.
+/// A source that the programs read in turn.
 struct Job<'a> {
     stage: &'a Bench,
     plan: Plan,
     source: Topic<'a>,
 }
 
-impl Job<'_> {
+impl<'a> Job<'a> {
+    fn load(stage: &'a Bench, plan: Plan) -> Result<Self> {
+        let source = plan.source(stage, PARTITIONS, "none")?;
+        Ok(Self {
+            stage,
+            plan,
+            source,
+        })
+    }
+
     fn by_redrive(&self, failing: Failing) -> Result<Run> {
         let stage = self.stage;
         let handler = Handler::start(stage, failing)?;
@@ -114,18 +134,6 @@ impl Job<'_> {
         run.extend(flaws.figures());
         run.extend(handler.figures(self.plan.count())?);
         Ok(run)
-    }
-
-    /// Warms up with failures, which run all the code that either row needs.
-    fn by_warm_peer(&self, peer: Peer, failing: Failing) -> Result<Run> {
-        let with_handler = Shape {
-            url: Some(String::new()),
-            ..Shape::default()
-        };
-        peer.warm_up(self.stage, &with_handler, || {
-            self.by_peer(peer, Failing::Tenth)
-        })?;
-        self.by_peer(peer, failing)
     }
 
     fn by_peer(&self, peer: Peer, failing: Failing) -> Result<Run> {

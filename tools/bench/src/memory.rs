@@ -41,7 +41,7 @@ const BACKLOGS: [Backlog; 2] = [
 pub(crate) fn peak_rss(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!("Memory: a budget of {BUDGET_MIB} MiB, 10 ms calls"));
     let budget = f64::from(BUDGET_MIB * 1024 * 1024) / 1e6;
-    for _ in 0..stage.rounds {
+    for () in stage.turns([()]) {
         table.add(BUDGET, Run::from([(PeakRssMb, budget)]));
     }
     for Backlog {
@@ -59,7 +59,7 @@ pub(crate) fn peak_rss(stage: &Bench) -> Result<Table> {
                 ..(0..records).map(Planned::fast).collect()
             };
             let source = plan.source(stage, partitions, compression)?;
-            for _ in 0..stage.rounds {
+            for () in stage.turns([()]) {
                 table.add(&name, run(stage, &plan, &source).context(name.clone())?);
             }
             table.ratio(&name, BUDGET, &[(PeakRssMb, AtMost(1.2))]);
