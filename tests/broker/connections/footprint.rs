@@ -65,25 +65,31 @@ fn an_idle_pipeline_keeps_only_the_documented_threads_and_sockets() {
     assert_eq!(process.end().code(), Some(0));
 }
 
+fn has_producer(process: &Binary) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap();
+    threads.flatten().any(|thread| {
+        let name = std::fs::read_to_string(thread.path().join("comm"));
+        name.is_ok_and(|name| name.trim_end() == "producer-poll")
+    })
+}
+
 #[test]
-fn a_worker_that_has_closed_its_producer_commits_the_next_records() {
+fn only_a_static_member_closes_its_idle_producer_and_it_commits_the_next_records() {
+    let of_dynamic = TestPipeline::with(|draft| draft.default_timeouts().dynamic());
+    let dynamic = of_dynamic.run(0);
+    of_dynamic.send(1, |_| Plan::Succeeds);
+    of_dynamic.drain();
     let test = TestPipeline::with(|draft| draft.default_timeouts().tiers(&["500ms"]));
     let (process, log) = test.run_captured(0);
-    let has_producer = || {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap();
-        threads.flatten().any(|thread| {
-            let name = std::fs::read_to_string(thread.path().join("comm"));
-            name.is_ok_and(|name| name.trim_end() == "producer-poll")
-        })
-    };
-    test.send(100, Plan::mixed);
-    test.drain();
-    assert!(has_producer());
-
-    eventually("the producer closes", || !has_producer());
     test.send(100, Plan::mixed);
     test.drain();
 
+    eventually("the producer closes", || !has_producer(&process));
+    assert!(has_producer(&dynamic));
+    test.send(100, Plan::mixed);
+    test.drain();
+
+    of_dynamic.close([dynamic]);
     test.close([process]);
     assert!(!log.contents().contains("recreated"), "{}", log.contents());
 }

@@ -13,6 +13,7 @@ use crate::transaction::coordinator::CoordinatorStatus;
 use crate::transaction::load::Load;
 use crate::transaction::producer::{InitError, Producer};
 use crate::transaction::{TransactorError, TransactorSettings};
+use redrive_core::config::policy::DuplicateInstances;
 use redrive_core::record::position::TopicName;
 use redrive_core::worker::event::{Slot, Write};
 use redrive_telemetry::Telemetry;
@@ -168,9 +169,13 @@ impl ProducerPair {
     }
 
     /// Closes the last producer of an idle worker. [`Self::reinit`] opens it again.
+    ///
+    /// A dynamic member keeps it. Only a fence shows that worker a duplicate of its instance, and by
+    /// reopening during a shutdown it would stop its own replacement.
     pub(super) fn close_if_idle(&mut self) {
-        let timeout = self.settings.pipeline.policy.flow.transaction_timeout;
-        if self.unused.elapsed() >= timeout.saturating_mul(IDLE_TIMEOUTS)
+        let flow = &self.settings.pipeline.policy.flow;
+        if flow.twins != DuplicateInstances::Fences
+            && self.unused.elapsed() >= flow.transaction_timeout.saturating_mul(IDLE_TIMEOUTS)
             && matches!(self.first, SlotState::Active(..))
             && matches!(self.second, SlotState::Closed)
         {
@@ -288,9 +293,10 @@ impl ProducerPair {
             let made =
                 make(&self.settings, slot, &mut self.unfinished, &mut waits).map_err(|error| {
                     match error {
-                        TransactorError::Unreachable { .. } | TransactorError::Thread { .. } => {
-                            ReinitError::Again(error.to_string())
-                        }
+                        // The same settings have worked at startup, so threads or files are short.
+                        TransactorError::Settings(SettingsError::Together { .. })
+                        | TransactorError::Unreachable { .. }
+                        | TransactorError::Thread { .. } => ReinitError::Again(error.to_string()),
                         TransactorError::Settings(_)
                         | TransactorError::Authentication { .. }
                         | TransactorError::Refused { .. } => ReinitError::Never(error.to_string()),
