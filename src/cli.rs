@@ -4,8 +4,7 @@
 //! found, or needs attention; 2 invalid input or configuration; 3 fatal client error. Data goes to
 //! stdout and diagnostics go to stderr.
 
-use std::fmt;
-use std::io::{self, Write as _};
+use std::io;
 use std::iter;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,6 +15,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 #[cfg(feature = "fail-points")]
 use crate::cli::fail_points::arm_fail_points;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::notes::print_stderr;
 use crate::cli::progress::Progress;
 use crate::runtime::{Ended, RunError};
 use redrive_core::operator::control::LONGEST_NAME;
@@ -48,6 +48,7 @@ mod init;
 mod lag;
 mod log;
 mod manifest;
+mod notes;
 mod output;
 mod page;
 mod pause;
@@ -296,11 +297,6 @@ fn pipelines_of<'a>(
         Some(_) => pipeline_of(topology, name).map(std::slice::from_ref),
         None => Ok(&topology.pipelines),
     }
-}
-
-/// Prints a line to stderr. Write errors are ignored so that they cannot abort a command.
-fn print_stderr(words: fmt::Arguments<'_>) {
-    let _ = writeln!(progress::stderr(), "{words}");
 }
 
 /// Prints the error and returns its exit code.

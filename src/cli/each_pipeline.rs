@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::cli::check::OutputFormat;
-use crate::cli::{BadInput, format_error, print_stderr};
+use crate::cli::{BadInput, format_error, notes, print_stderr};
 use redrive_ops::concurrent;
 use redrive_ops::error::DlqError;
 
@@ -71,13 +71,20 @@ pub(super) fn run(
 }
 
 /// Calls `read` for a few pipelines at a time, and yields the results in the order of the names.
+/// The notes of a pipeline are printed just before its result, since not all of them name it.
 pub(super) fn map<R: Send>(
     pipelines: &[&str],
     read: impl Fn(&str) -> R + Sync,
 ) -> impl Iterator<Item = R> {
     pipelines
         .chunks(AT_ONCE)
-        .flat_map(move |names| concurrent::map(names, |name| read(name)))
+        .flat_map(move |names| concurrent::map(names, |name| notes::withhold(|| read(name))))
+        .map(|(result, lines)| {
+            for line in lines {
+                print_stderr(format_args!("{line}"));
+            }
+            result
+        })
 }
 
 /// A pipeline with nothing to list takes one line.
@@ -119,6 +126,18 @@ mod tests {
         let (read, threads): (Vec<_>, Vec<_>) = results.unzip();
         assert_eq!(read, names);
         assert_eq!(HashSet::<_>::from_iter(&threads[..AT_ONCE]).len(), AT_ONCE);
+    }
+
+    #[test]
+    fn the_notes_of_a_pipeline_are_printed_just_before_its_result() {
+        let ((), lines) = notes::withhold(|| {
+            let results = map(&["a", "b"], |name| {
+                print_stderr(format_args!("note {name}"));
+                name.to_owned()
+            });
+            results.for_each(|name| print_stderr(format_args!("result {name}")));
+        });
+        assert_eq!(lines, ["note a", "result a", "note b", "result b"]);
     }
 
     #[test]

@@ -124,7 +124,7 @@ impl Collector {
         None
     }
 
-    /// Refreshes the pipelines in parallel, so that broker timeouts do not add up.
+    /// Refreshes many pipelines at once, because each can wait for a broker timeout.
     fn refresh(&mut self, detail: Detail) -> Lag {
         let look = Refresh {
             kafka: &self.kafka,
