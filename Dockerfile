@@ -22,7 +22,7 @@ ARG VERSION
 ARG REVISION
 ARG CREATED
 LABEL org.opencontainers.image.title="redrive" \
-      org.opencontainers.image.description="A Kafka-native retry-topic stream processor: every record gets exactly one durable fate." \
+      org.opencontainers.image.description="A Kafka-native retry-topic stream processor: every record gets exactly one durable outcome." \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}" \

@@ -205,7 +205,7 @@ impl RetryTimeline {
         let reason = &self.ended_by;
         lines.add("retries", format!("{steps}, then dead letter ({reason})"));
         let attempts = counted(self.attempts, "attempt");
-        let executions = counted(self.executions, "execution");
+        let executions = counted(self.executions, "call");
         let wait = format_all_units(self.longest_wait);
         let deadline = format_duration(deadline);
         let most = format!("{attempts}, {executions}; {wait} of waiting, deadline {deadline}");

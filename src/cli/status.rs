@@ -25,7 +25,7 @@ mod summary;
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     report: ReportArgs,
-    /// Also show the lanes, tenants, pauses and workers of each pipeline
+    /// Also show the topics, tenants, pauses and workers of each pipeline
     #[arg(long)]
     verbose: bool,
 }

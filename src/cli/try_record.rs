@@ -171,7 +171,7 @@ fn notes(
         ),
         (
             is_failure && !pipeline.tiers.is_empty(),
-            "--attempt 2 shows the return",
+            "--attempt 2 shows the returned record",
         ),
         (
             was_unreachable,

@@ -16,7 +16,7 @@ use redrive_ops::http::operations::OpenError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Ended {
-    /// Graceful shutdown with all settled records committed. Exit code 0.
+    /// Graceful shutdown with all finished records committed. Exit code 0.
     Drained,
     /// A failure that needs an operator's attention. Exit code 1.
     NeedsPerson,

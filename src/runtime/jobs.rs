@@ -15,7 +15,7 @@ pub(super) fn check_limit(policy: &Policy, partitions: usize) -> Result<(), RunE
     };
     let detail = format!(
         "pipeline `{}` has {partitions} partitions, and `accepted.max-open` is {}\n\
-         hint: each partition needs a slot of its own: set it to at least {partitions}",
+         hint: each partition needs room for one open job: set it to at least {partitions}",
         policy.name, limits.max_open
     );
     Err(RunError::new(Ended::BadConfiguration, detail))

@@ -99,7 +99,7 @@ fn a_deleted_source_is_reported_and_read_again_once_recreated() {
 
     kafka.delete(pipeline.source.as_str());
     eventually("the log reports the deletion", || {
-        logged("lane topic was deleted")
+        logged("topic was deleted")
     });
     kafka.create(pipeline.source.as_str(), 1, &[("retention.ms", "-1")]);
     write(kafka, pipeline, 20..30);

@@ -237,7 +237,7 @@ fn the_log_level_is_reloaded_and_the_log_has_trace_ids_and_reports_an_unreachabl
     }
     assert!(process.end().success());
 
-    let failed = lines(&captured, "execution failed");
+    let failed = lines(&captured, "a call failed");
     let origin = format!("{}/0/1", draft.source_topic());
     assert!(
         !failed.is_empty() && failed.iter().all(|line| line["origin"] == origin),

@@ -201,7 +201,7 @@ pub enum BadStateEntry {
     #[error("the key is not a list of length-prefixed parts")]
     Key,
     /// A lane position is unreadable.
-    #[error("the position of lane `{lane}` cannot be read: format `{format}`, `{length}` bytes")]
+    #[error("the position in `{lane}` cannot be read: format `{format}`, `{length}` bytes")]
     Position {
         /// The lane name.
         lane: String,
@@ -234,7 +234,7 @@ pub enum BadStateEntry {
     },
     /// A key's blockers are unreadable.
     #[error(
-        "the blockers of the key `{}` cannot be read: format `{format}`, `{length}` bytes", key.escape_ascii()
+        "the list of retries and dead letters of the key `{}` cannot be read: format `{format}`, `{length}` bytes", key.escape_ascii()
     )]
     Blockers {
         /// The order key.

@@ -163,14 +163,14 @@ impl fmt::Display for Report {
         if self.asked > 0 {
             writeln!(
                 f,
-                "  requests         {:>8}\n  obeyed           {:>8}",
+                "  requests         {:>8}\n  applied          {:>8}",
                 self.asked, self.obeyed
             )?;
         }
         if self.cuts > 0 {
             writeln!(
                 f,
-                "  cuts             {:>8}  while it ran, at each of which nothing was lost",
+                "  checks           {:>8}  while it ran, at each of which nothing was lost",
                 self.cuts
             )?;
         }

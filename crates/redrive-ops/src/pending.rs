@@ -565,7 +565,7 @@ fn check_lanes<'a>(
             .collect::<Vec<_>>()
             .join("`, `");
         return Err(DlqError::Input(format!(
-            "there is no tier `{unknown}`\nhint: available lanes: `{known}`"
+            "there is no tier `{unknown}`\nhint: choose one of `{known}`"
         )));
     }
     Ok(())

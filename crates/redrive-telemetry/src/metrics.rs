@@ -218,7 +218,7 @@ impl Families {
         Self {
             records: count(
                 "records_total",
-                "Records by lane and fate, counted when their transaction is committed.",
+                "Records by topic (`lane`) and outcome (`fate`), counted when their transaction is committed.",
                 &["pipeline", "lane", "fate"],
             ),
             spans: count(
@@ -228,12 +228,12 @@ impl Families {
             ),
             record_bytes: count(
                 "record_bytes_total",
-                "Bytes of keys, values and headers read, by lane.",
+                "Bytes of keys, values and headers read, by topic.",
                 &["pipeline", "lane"],
             ),
             attempts: count(
                 "attempts_total",
-                "Completed deliveries by lane and class, including the class success.",
+                "Completed attempts by topic and class, including the class success.",
                 &["pipeline", "lane", "class"],
             ),
             executions: histogram(
@@ -251,7 +251,7 @@ impl Families {
             ),
             lateness: histogram(
                 "delivery_lateness_seconds",
-                "Time from a record's due time to the start of its handler call, by lane.",
+                "Time from a record's due time to the start of its handler call, by topic.",
                 &["pipeline", "lane"],
                 &LATENESS_SECONDS,
             ),
@@ -344,7 +344,7 @@ impl Families {
             ),
             breaker: gauge(
                 "breaker_state",
-                "1 for the state of a worker's breaker: closed, closing, or why it is open; else 0.",
+                "1 for the state of a worker's circuit breaker: closed, closing, or why it is open; else 0.",
                 &["pipeline", "worker", "state"],
             ),
             gauges: GAUGES
@@ -395,7 +395,7 @@ impl Families {
             ),
             share_used: count(
                 "share_used_total",
-                "Executions and verifications started, by share.",
+                "Handler and verify calls started for new records, retries and replays.",
                 &["pipeline", "worker", "share"],
             ),
             blocked: seconds(

@@ -95,7 +95,7 @@ pub(crate) fn condition(section: &Section<'_>) -> ParseResult<Condition> {
         headers: headers.transpose()?.unwrap_or_default(),
     };
     if when == Condition::default() {
-        let message = format!("`{}` has no condition", section.path);
+        let message = format!("`{}` does not say which failures it matches", section.path);
         let hint = "add `status`, `code`, `stage`, `sent` or `header`";
         return Err(section.report_key(Code::RuleWithoutCondition, message, hint));
     }

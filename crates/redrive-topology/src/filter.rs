@@ -86,7 +86,7 @@ impl Readable {
         }
         let message = format!("keys are {} here, which is not text", self.keys.as_str());
         let hint =
-            "name a field of the key, like `{key:/id}` in a URL or `key.\"/id\"` in a condition";
+            "name a field of the key, like `{key:/id}` in a URL or `key.\"/id\"` in a filter";
         Err(parser.report_with_hint(Code::NeedsDecode, at, message, hint))
     }
 
@@ -177,8 +177,8 @@ fn comparisons(
 /// An empty condition would match everything or nothing, and neither is likely to be meant.
 fn non_empty(field: &Field<'_>, filters: Vec<ParseResult<Filter>>) -> ParseResult<Vec<Filter>> {
     if filters.is_empty() {
-        let message = format!("`{}` has no condition", field.path);
-        let hint = "a condition looks like `{ exact.header.type = \"order\" }`";
+        let message = format!("`{}` has no test", field.path);
+        let hint = "a test looks like `{ exact.header.type = \"order\" }`";
         return Err(field.report_key(Code::MissingKey, message, hint));
     }
     filters.into_iter().collect()
@@ -197,7 +197,7 @@ const OPERAND: Shape = Shape::OneOrMore(&Shape::AnyOf(&[
 pub(crate) const FILTER: Key = key(
     "filter",
     &Shape::Table(&FILTER_TABLE),
-    "Only records that match this condition reach the handler.",
+    "Only records that match this filter reach the handler.",
 );
 
 table!(
@@ -226,19 +226,19 @@ table!(
     const ALL: Key = key(
         "all",
         &Shape::List(&Shape::Recursive("filter")),
-        "All of these conditions hold.",
+        "All of these filters match.",
     );
 
     const ANY: Key = key(
         "any",
         &Shape::List(&Shape::Recursive("filter")),
-        "At least one of these conditions holds.",
+        "At least one of these filters matches.",
     );
 
     const NOT: Key = key(
         "not",
         &Shape::Recursive("filter"),
-        "This condition does not hold.",
+        "This filter does not match.",
     );
 );
 

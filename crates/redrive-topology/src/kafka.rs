@@ -80,11 +80,11 @@ const FORBIDDEN: [(&[&str], &str); 26] = [
     ),
     (
         &["queued."],
-        "the memory for prefetched records is limited per lane",
+        "the memory for prefetched records is limited per partition",
     ),
     (
         &["fetch.queue.backoff.ms"],
-        "a paused lane resumes as soon as it is due",
+        "a paused partition resumes as soon as it is due",
     ),
     (
         &["transactional.id"],

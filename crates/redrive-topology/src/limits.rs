@@ -273,14 +273,14 @@ table!(
     const OVER: Setting<Duration> = key(
         "over",
         &Durations(TIMES),
-        "The time window for `failing`: {min} to {max}. Default: {default}.",
+        "The period over which `failing` is measured: {min} to {max}. Default: {default}.",
     )
     .with_default("30s");
 
     const MIN: Setting<u32> = key(
         "min",
         &Numbers(1..=1_000_000),
-        "The minimum number of calls in that window: {min} to {max}. Default: {default}.",
+        "The minimum number of calls in that period: {min} to {max}. Default: {default}.",
     )
     .with_default("20");
 

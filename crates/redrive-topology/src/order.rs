@@ -415,7 +415,7 @@ table!(
     const ON_EXHAUSTED: Setting = key(
         "on-exhausted",
         &Parsed(Shape::Words(&["continue"]), holding::on_exhausted),
-        r#"When a record becomes a dead letter, the records parked behind it are handled. To stop the key instead, use `"strict"`. Default: {default}."#,
+        r#"When a record becomes a dead letter, the records held behind it are handled. To stop the key instead, use `"strict"`. Default: {default}."#,
     )
     .with_default("continue");
 

@@ -347,7 +347,7 @@ table!(
 pub(crate) const EXPIRES_AFTER: Setting<Option<Duration>> = key(
     "expires-after",
     &OrWord(Durations(Duration::from_millis(1)..=CENTURY), "off"),
-    "A record that is older than this when its turn comes becomes a dead letter `expired`. Age counts from the source record's timestamp, even with `due` and in a replay without `--ignore-expiry`. Default: {default}.",
+    "A record that is older than this when it would be handled becomes a dead letter `expired`. Age counts from the source record's timestamp, even with `due` and in a replay without `--ignore-expiry`. Default: {default}.",
 )
 .with_default("off");
 

@@ -174,7 +174,7 @@ table!(
     pub(crate) const WEIGHT: Setting<u32> = key(
         "weight",
         &Numbers(1..=1_000),
-        "The tenant's part of the handler's slots while others wait too: {min} to {max}. Default: {default}.",
+        "The tenant's part of the handler's concurrent calls while others wait too: {min} to {max}. Default: {default}.",
     )
     .with_default("1");
 );

@@ -158,7 +158,7 @@ table!(
     const BATCH: Setting<usize> = key(
         "batch",
         &Numbers(0..=10_000),
-        "The number of finished records at which a worker starts a transaction: {min} to {max}. Up to this number, finished records do not count against `window`. With `0` or with `verify` they do, and a crash repeats at most two windows. Default: {default}.",
+        "The number of finished records at which a worker starts a transaction: {min} to {max}. Up to this number, finished records do not count against `window`. With `0` or with `verify` they do, and a crash repeats at most twice `window` records per task. Default: {default}.",
     )
     .with_default("5000");
 

@@ -310,7 +310,7 @@ impl FailurePath {
             None => lines.add("rule", "built-in"),
         }
         if self.verifies {
-            let text = "before any further execution: applied completes the record, only not-applied allows another call";
+            let text = "before any further call: applied completes the record, only not-applied allows that call";
             lines.add("verify", text);
         }
         if self.in_place.is_empty() {

@@ -92,7 +92,7 @@ fn operand_warnings(filter: &Filter) -> Vec<String> {
         Filter::Compare(..) | Filter::Tombstone(_) => return Vec::new(),
     };
     vec![format!(
-        "a condition compares with {problem}, so it may match all records or none: {filter}"
+        "a filter compares with {problem}, so it may match all records or none: {filter}"
     )]
 }
 

@@ -15,7 +15,7 @@ pub(super) fn describe(order: &OrderPolicy) -> String {
         OrderKey::Value(pointer) => format!("by `{pointer}` of the value"),
     };
     let parks = if order.parks() {
-        ", parked behind a record that waits in a tier"
+        ", held behind a record that waits in a tier"
     } else {
         ""
     };

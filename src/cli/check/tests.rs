@@ -102,7 +102,7 @@ pipeline payments
   order        latest: by record key, versions in header rev or header at, conflicting values are dead-lettered
   ids          change in a failover that changes offsets; set `identity.operation-id`, or else `default-id = \"content\"`
   retries      5s → 1m → 10m ×3, then dead letter (exhausted)
-  at most      6 attempts, 18 executions; 31m 5s of waiting, deadline 2h
+  at most      6 attempts, 18 calls; 31m 5s of waiting, deadline 2h
   note         retries end after 31m 5s; `last-tier-repeats = \"until-deadline\"` continues them for 2h
   rule 1       status 401 or 403 or 404 or 405 or 409 or 415 → transient (retry.transient-statuses)
   unknown      retry
@@ -121,7 +121,7 @@ pipeline audit
   order        latest: by `/customer` of the value, versions in `/v` of the value, conflicting values are dead-lettered
   ids          change in a failover that changes offsets; set `identity.operation-id`, or else `default-id = \"content\"`
   retries      1h ×24, then dead letter (deadline)
-  at most      25 attempts, 25 executions; 1d of waiting, deadline 1d
+  at most      25 attempts, 25 calls; 1d of waiting, deadline 1d
   unknown      retry
   crash-limit  5 starts without progress, then one record at a time
   breaker      opens when at least 20 calls in a row show an outage, and closes at any success; probes at least every 5s

@@ -100,7 +100,7 @@ fn of_part(part: &RecordPart, unwrap: Unwrap) -> Option<String> {
             );
             (is_in_envelope && unwrap == Unwrap::Debezium).then(|| {
                 format!(
-                    "`{}` is in the envelope, but URLs and conditions see only the row and the key; name a \
+                    "`{}` is in the envelope, but URLs and filters see only the row and the key; name a \
                      column or a `cdc-*` header",
                     pointer.as_str().escape_debug()
                 )

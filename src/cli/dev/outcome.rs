@@ -165,6 +165,10 @@ impl fmt::Display for Outcome {
             OutcomeKind::Accepted => ("in progress", "polling its job".to_owned()),
             OutcomeKind::Held => ("held", "waits for an earlier record of its key".to_owned()),
             OutcomeKind::Deferred => ("deferred", "is read again when it can be called".to_owned()),
+            OutcomeKind::Dropped(Dropped::Withdrawn) => (
+                "dropped",
+                "expedited or cancelled, or its case is no longer open".to_owned(),
+            ),
             OutcomeKind::Dropped(reason) => ("dropped", reason.as_str().to_owned()),
             OutcomeKind::StaleOutput { topic, .. } => {
                 ("dropped", format!("stale, copied to {}", topic.as_str()))

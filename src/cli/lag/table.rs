@@ -13,7 +13,7 @@ use redrive_ops::lag::state::span;
 use redrive_ops::lag::task_list::named;
 
 const HEAD: [&str; 9] = [
-    "lane",
+    "topic",
     "due",
     "due lag",
     "waiting",
@@ -130,7 +130,7 @@ fn wait_reason(name: &str) -> &str {
         "key" => "behind an earlier record of the same key",
         "capacity" => "at a rate or concurrency limit",
         "outage" => "until an outage ends",
-        "job-slot" => "until a job slot is free",
+        "job-slot" => "until fewer than `max-open` jobs are open",
         "schema" => "until the registry returns a schema",
         "pause" => "until a pause ends",
         other => other,
@@ -315,7 +315,7 @@ mod tests {
             ..PipelineLag::default()
         };
         let expected = [
-            "lane     due  due lag  waiting  next due  uncommitted  lost  expires in",
+            "topic    due  due lag  waiting  next due  uncommitted  lost  expires in",
             "source  1200        ?        0         -            0     0           -  no commit for 1m 10s",
             "  1     1200        ?        0         -            0     0           -  at offset 5, no commit for 1m 10s",
             "cases      not known until every task has a worker; `redrive dlq groups --pipeline pay` counts them",

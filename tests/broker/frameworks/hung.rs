@@ -21,7 +21,7 @@ fn status_reports_that_hung_calls_take_all_slots() {
     let mut status = String::new();
     eventually("status reports the hung calls", || {
         status = redrive(&pipeline.text, &["status", "--verbose"]).1;
-        status.contains("FAILING: hung calls take all concurrency slots of worker 0/0")
+        status.contains("FAILING: hung calls fill the concurrency limit of worker 0/0")
     });
     assert!(
         status.contains("2 hung calls, the oldest for ") && !status.contains("OK:"),

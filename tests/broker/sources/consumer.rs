@@ -86,7 +86,7 @@ fn a_plain_copy_goes_through_a_retry_a_dead_letter_and_a_replay() {
     let resend = format!("resend --origin {} --all", scene.topic("retry-dlt"));
     let preview = scene.command(&resend).1;
     assert!(
-        preview.contains("3: they report the failure of a return"),
+        preview.contains("3: they report the failure of a returned record"),
         "{preview}"
     );
     let trace = scene.command("trace --key k").1;

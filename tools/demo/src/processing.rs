@@ -94,7 +94,7 @@ impl<'a> Processing<'a> {
             progress.show(
                 output + dead,
                 &format!(
-                    "{} output, {} dead letters, {} calls, {proved} cuts proved",
+                    "{} output, {} dead letters, {} calls, {proved} checks passed",
                     grouped(output),
                     grouped(dead),
                     grouped(calls)
@@ -107,7 +107,7 @@ impl<'a> Processing<'a> {
             let waited = begun.elapsed();
             ensure!(
                 waited < BOUND,
-                "`{}` of `{goal}` records have a fate after {} s",
+                "`{}` of `{goal}` records have an outcome after {} s",
                 output + dead,
                 waited.as_secs()
             );
@@ -117,7 +117,7 @@ impl<'a> Processing<'a> {
             "all was done before the kill was"
         );
         progress.tell(&format!(
-            "every record has its fate, {:.0} s after the processes were started",
+            "every record has an outcome, {:.0} s after the processes were started",
             begun.elapsed().as_secs_f64()
         ));
         let took = first_call.map(|first| first.elapsed());

@@ -106,7 +106,7 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     if let Some(watching) = watching {
         report.join(&stage.rules, &watching.finish(history.starts.as_deref())?);
     }
-    println!("\nThe ledger, read back from Kafka with read_committed:\n\n{report}");
+    println!("\nThe results, read back from Kafka with read_committed:\n\n{report}");
     let mut faults = load.differences(&report);
     faults.extend(
         [played.as_ref().err(), stopped.as_ref().err()]
@@ -127,7 +127,7 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     {
         let rate = f64::from(load.records) / took.as_secs_f64();
         println!(
-            "  {rate:.0} records per second, from the first call to the last committed fate\n"
+            "  {rate:.0} records per second, from the first call to the last committed outcome\n"
         );
     }
     say_where_to_look(options, &broker, &stage)?;

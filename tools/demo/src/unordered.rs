@@ -59,7 +59,7 @@ impl Unordered {
             self.process.check()?;
             ensure!(
                 begun.elapsed() < BOUND,
-                "only `{fates}` of `{}` records have a fate",
+                "only `{fates}` of `{}` records have an outcome",
                 load.records
             );
             std::thread::sleep(POLL_INTERVAL);

@@ -167,7 +167,7 @@ pub struct FirstFailure {
     pub class: Class,
     /// Its reason.
     pub reason: Reason,
-    /// The name of the lane, such as `source` or `retry.5s`.
+    /// Where the record was read, such as `source` or `retry.5s`.
     pub lane: Bytes,
 }
 

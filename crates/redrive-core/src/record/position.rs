@@ -5,7 +5,8 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A partition number. It also identifies the task that owns this partition in every lane.
+/// A partition number. It also identifies the task that owns this partition of the source and of every
+/// tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Partition(pub i32);
 

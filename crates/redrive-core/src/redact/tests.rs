@@ -86,7 +86,7 @@ fn a_name_reveals_a_masked_field_only_by_whole_words() {
 
 #[test]
 fn a_message_quotes_a_key_only_without_a_mask() {
-    let message = "the blockers of the key `a\\x00` cannot be read";
+    let message = "the list of retries and dead letters of the key `a\\x00` cannot be read";
     let shown =
         |mask| Redactor::without_record(&mask, Redaction::Masked).quoting_key(message, b"a\0");
     assert_eq!(shown(Mask::default()).as_str(), message);

@@ -59,7 +59,7 @@ pub(super) fn after(lanes: &[LaneState], plan: &OpenTask, ended: CommitOutcome) 
         }
         let detail = format!(
             "{ended:?} up to {offset} of {lane:?} of task {partition} with {count} records, of \
-             which {settled} are settled up to {end}"
+             which {settled} have an outcome up to {end}"
         );
         Some(Breach { id, detail })
     })
@@ -103,12 +103,14 @@ fn check_lane(lane: Lane, state: &LaneState, count: usize, plan: &OpenTask) -> R
         Some(unread),
     ];
     if let Some(skipped) = left_out.into_iter().flatten().find(|at| covers(*at)) {
-        return Err(format!("offset {skipped} would be finished without a fate"));
+        return Err(format!(
+            "offset {skipped} would be finished without an outcome"
+        ));
     }
     let taken = [window.last_of(count.min(1)), window.last_of(count)];
     let repeats = |at: &Offset| state.is_committed(*at) || !covers(*at);
     match taken.into_iter().flatten().find(repeats) {
-        Some(repeated) => Err(format!("offset {repeated} would get two fates")),
+        Some(repeated) => Err(format!("offset {repeated} would get two outcomes")),
         None => Ok(()),
     }
 }

@@ -369,7 +369,7 @@ impl OutcomeHandler<'_> {
                 class: Class::Unknown,
                 reason: Reason::Exhausted,
             };
-            let detail = "`verify` says not applied, and no execution is left".to_owned();
+            let detail = "`verify` says not applied, and no call is left".to_owned();
             failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
             return AfterCall::Settle(Disposition::DeadLetter(verdict));
         }

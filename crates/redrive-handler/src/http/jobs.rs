@@ -282,7 +282,7 @@ fn warn_of_state(http: &EndpointHandler, described: &str) {
 fn warn_of_location(http: &EndpointHandler, why: &str, hint: &str) {
     http.warnings.raise(DataWarningKind::JobLocation, why, || {
         (
-            format!("{why}, so the job cannot be polled, and keeps its slot until its deadline"),
+            format!("{why}, so the job cannot be polled, and counts against `max-open` until its deadline"),
             hint.to_owned(),
         )
     });

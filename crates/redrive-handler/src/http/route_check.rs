@@ -113,7 +113,7 @@ impl RouteCheck {
         (!own.is_some_and(is_for_deletes)).then(|| {
             Unsettled::new(
                 &format!(
-                    "a tombstone has no value for the condition of route {}, so it could miss the \
+                    "a tombstone has no value for the filter of route {}, so it could miss the \
                      endpoint that has its row",
                     index + 1
                 ),

@@ -211,7 +211,7 @@ impl Reader {
                 id.partition.0,
                 ClientOffset::Offset(offset.0),
             )
-            .map_err(|source| self.refused("assign a lane", source))?;
+            .map_err(|source| self.refused("assign a partition", source))?;
             let before = positions.get(&(topic.clone(), id.partition)).copied();
             self.open.insert(
                 id,
@@ -227,7 +227,7 @@ impl Reader {
         }
         self.consumer
             .incremental_assign(&list)
-            .map_err(|source| self.refused("assign a lane", source))
+            .map_err(|source| self.refused("assign a partition", source))
     }
 
     /// Takes up to `most` records of a lane, without waiting, and fewer if they are large. A lane
@@ -413,7 +413,7 @@ impl Reader {
         });
         self.consumer
             .incremental_unassign(&list)
-            .map_err(|source| self.refused("unassign a lane", source))
+            .map_err(|source| self.refused("unassign a partition", source))
     }
 
     /// Stops reading, and acknowledges every pending and future rebalance. librdkafka neither

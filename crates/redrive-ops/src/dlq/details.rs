@@ -55,7 +55,7 @@ pub struct CaseDetails {
 pub struct TimelineEntry {
     /// Epoch milliseconds.
     pub at: i64,
-    /// A lane, a topic, or a case.
+    /// `source`, a tier, a topic, or a case.
     pub place: String,
     pub what: String,
     /// The error text, masked. Only a search has it, for a retry or a dead letter.

@@ -29,7 +29,7 @@ use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::time::Timestamp;
 use redrive_topology::timestamp;
 
-/// An unparsed filter. All given conditions must match.
+/// An unparsed filter. All given fields must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Filter")]

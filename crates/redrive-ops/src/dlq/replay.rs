@@ -93,8 +93,8 @@ pub struct ReplayOptions {
     /// dropped, filtered, returned
     #[arg(long, value_name = "RESULT=N")]
     pub expect: Option<String>,
-    /// Like 20/s or 100/5m. Default: the pipeline's replay share; without `limits.rate`, as fast as
-    /// they are handled
+    /// Like 20/s or 100/5m. Default: the part of `limits.rate` that `limits.shares` gives to replays;
+    /// without that limit, as fast as they are handled
     #[arg(long)]
     pub(crate) rate: Option<String>,
     /// Send N records first, and the rest only after all of them finish without failure

@@ -169,8 +169,8 @@ fn describe(by: BlockedBy, worker: &Worker, now: Monotonic) -> String {
         BlockedBy::Broker => "reaches no broker".to_owned(),
         BlockedBy::Source => "has tasks that wait: their source cannot be read".to_owned(),
         BlockedBy::MemberName => format!(
-            "waits for its name in the group: another process holds it, or the previous holder's \
-             session has not expired; within {} s the worker gets the name or exits",
+            "waits for its name in the group: another process holds it, or the session of the previous process \
+             has not expired; within {} s the worker gets the name or exits",
             worker.name_until.since(now).as_secs()
         ),
         BlockedBy::PositionsStale | BlockedBy::StateUnusable => {

@@ -194,7 +194,7 @@ pub struct Calls {
     pub shares: BTreeMap<String, ShareUsage>,
 }
 
-/// The calls of one share.
+/// The calls for new records, for retries or for replays.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ShareUsage {
     pub calls: u64,

@@ -61,7 +61,7 @@ pub struct Problem {
     /// The next step, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// A failure of this party.
+    /// A failure of the tenant, server or topic that is affected.
     pub example: Option<Example>,
     /// The most useful first.
     pub actions: Vec<Action>,

@@ -115,16 +115,16 @@ pub struct PipelineLag {
     pub stale: Option<StaleRecords>,
     /// `None` unless a worker reports tenants.
     pub tenants: Option<Tenants>,
-    /// Set for a pipeline with `sources`, unless the broker requests failed. The lane `source` is then
+    /// Set for a pipeline with `sources`, unless the broker requests failed. `source` in `lanes` is then
     /// its input topic.
     pub sources: Option<SourcesLag>,
     /// Set for a pipeline with `accepted`, unless the broker requests failed.
     pub jobs: Option<OpenJobs>,
     /// The number of source partitions.
     pub tasks: usize,
-    /// The sum over all lanes and `sources`. `None` if the broker requests failed; `lanes` is then empty.
+    /// The sum over all `lanes` and `sources`. `None` if the broker requests failed; `lanes` is then empty.
     pub total: Option<LagNumbers>,
-    /// The source, the tiers by their delay, the replay lane, the control lane.
+    /// The source, the tiers by their delay, the replay topic, the control topic.
     pub lanes: Vec<LaneLag>,
     pub held: Vec<KeyStateReport>,
     /// `None` unless a worker reports a key that a dead letter has stopped.
@@ -286,7 +286,7 @@ pub struct StaleDrops {
     pub age_seconds: f64,
 }
 
-/// The lag of one partition of a lane. An aggregate has the sum of the counts and the worst of the
+/// The lag of one partition of a topic. An aggregate has the sum of the counts and the worst of the
 /// other values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct LagNumbers {
@@ -308,7 +308,7 @@ pub struct LagNumbers {
     pub withdrawn: u64,
     /// High watermark − committed. It includes `finished` and `withdrawn`.
     pub classic: u64,
-    /// How long the first record without a fate has been due. 0 if none is due.
+    /// How long the first record without an outcome has been due. 0 if none is due.
     pub due_lag_seconds: Option<f64>,
     /// The time until the first record is due, if any is waiting. 0 if it is already due.
     pub next_due_seconds: Option<f64>,
@@ -377,7 +377,7 @@ pub struct PartitionLag {
     pub committed: Option<i64>,
     pub last_stable: i64,
     pub high_watermark: i64,
-    /// As for its lane.
+    /// As for its tier.
     pub retries: Option<u64>,
     /// `due_lag_seconds` without the deferred records.
     #[serde(skip)]

@@ -45,6 +45,6 @@ pub fn ended(t: &Telemetry, delivery: &Delivery, outcome: &Outcome, took: Durati
         reason = %kind.reason,
         status,
         detail = cause::shown_detail(t.handler_url(), &kind, &failure.detail),
-        "execution failed"
+        "a call failed"
     );
 }

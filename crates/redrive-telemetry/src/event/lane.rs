@@ -19,14 +19,14 @@ pub fn topic_deleted(t: &Telemetry, lane: Lane, blocks: Option<BlockedBy>, now: 
     let Some(by) = blocks else {
         info!(
             pipeline,
-            worker, lane, "lane topic was deleted; continuing without it"
+            worker, lane, "topic was deleted; continuing without it"
         );
         return;
     };
     t.blocked_clock().block_worker(by);
     let notice = Notice::blocked(
         by,
-        "lane topic was deleted with its unread records; the lane resumes when the topic \
+        "topic was deleted with its unread records; reading resumes when the topic \
          exists again",
     );
     raise!(t.notices, notice; pipeline, worker, lane,);
@@ -43,7 +43,7 @@ pub fn topic_available(t: &Telemetry, lane: Lane, blocked: Option<BlockedBy>, no
         pipeline = t.pipeline,
         worker = t.worker,
         lane = t.label_of(lane),
-        "lane topic exists again"
+        "topic exists again"
     );
 }
 
@@ -51,7 +51,7 @@ pub fn topic_available(t: &Telemetry, lane: Lane, blocked: Option<BlockedBy>, no
 /// `left` is the lane's position in the old topic.
 pub fn topic_recreated(t: &Telemetry, partition: Partition, lane: Lane, left: Offset) {
     let notice = Notice::loss(
-        "lane topic was recreated: records of the old topic from this offset on are lost; \
+        "topic was recreated: records of the old topic from this offset on are lost; \
          restarting from the earliest offset",
     );
     raise!(t.notices, notice; pipeline = t.pipeline, worker = t.worker, lane = t.label_of(lane), %partition, %left,);

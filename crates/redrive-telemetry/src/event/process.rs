@@ -100,7 +100,7 @@ pub fn heartbeats_failing(t: &Telemetry, detail: &str) {
         worker = t.worker,
         detail,
         hint = "redrive topics plan",
-        "cannot publish heartbeats to the bulletins topic: records are not affected, but \
+        "cannot publish heartbeats to the `bulletins` topic: records are not affected, but \
          other processes cannot see this worker"
     );
 }

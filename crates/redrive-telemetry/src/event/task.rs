@@ -200,7 +200,7 @@ pub fn past_log_end(
     correction: Offset,
 ) {
     let message = format!(
-        "lane offset is past the log end: a tool has set it too high, or the topic was truncated; \
+        "offset is past the log end: a tool has set it too high, or the topic was truncated; \
          the task is blocked until you stop all workers and reset the offset to {correction}"
     );
     raise!(

@@ -98,7 +98,7 @@ impl Rules {
                 hint,
             )),
             None => Some((
-                "its conditions exclude each other".to_owned(),
+                "its keys contradict each other".to_owned(),
                 "`status`, `code` and `header` need stage `response` or `verify`; `sent` is false only at `decode` and `connect`",
             )),
         }

@@ -46,7 +46,7 @@ pub(crate) fn read(
     });
     let commit_order = is_in_partition_order.then_some((
         "`workers.commit-order = \"partition\"`",
-        "records that wait for a slot would hold up the jobs that free one: set it to `\"key\"`, or remove it",
+        "records that wait because of `max-open` would hold up the open jobs: set it to `\"key\"`, or remove it",
     ));
     for (setting, hint) in [batches, commit_order, guard_conflict(&policy.order)]
         .into_iter()
@@ -104,7 +104,7 @@ fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
         )),
         OrderMode::Contiguous(_) => Some((
             "`guard = \"contiguous\"`",
-            "an open job must park its key: write `order = \"key\"` or `order = \"strict\"`",
+            "an open job must hold the later records of its key: write `order = \"key\"` or `order = \"strict\"`",
         )),
     }
 }
@@ -214,7 +214,7 @@ fn rule(item: &Field<'_>) -> ParseResult<JobRule> {
         exists: exists?,
     };
     if !rule.reads_body() && (rule.when.status.is_empty() || rule.json.is_some()) {
-        let message = format!("`{}` has no condition", item.path);
+        let message = format!("`{}` does not say which responses it matches", item.path);
         let hint = match rule.json {
             Some(_) => "add `code` or `exists`",
             None => "add `status`, `code` or `exists`",

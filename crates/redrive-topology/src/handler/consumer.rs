@@ -64,7 +64,7 @@ pub(crate) fn check(pipeline: &Section<'_>, order: &OrderPolicy) {
         (OUTPUTS.field(pipeline), results),
         (
             TENANTS.field(pipeline),
-            "a return takes no capacity that tenants could share: remove it, and set `limits.rate` to slow the returns",
+            "a returned record takes no capacity that tenants could share: remove it, and set `limits.rate` to return records more slowly",
         ),
         (
             DUE.unless_off(pipeline),

@@ -144,7 +144,7 @@ fn template(
 pub(super) const ROUTES: Setting = key(
     "routes",
     &Shape::List(&Shape::Table(&ROUTE_TABLE)),
-    "Methods and URLs by condition. The first match applies; other records go to `url`. Default: {default}.",
+    "Methods and URLs for the records that match a filter. The first match applies; other records go to `url`. Default: {default}.",
 )
 .with_default("[]");
 

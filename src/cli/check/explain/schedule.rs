@@ -206,7 +206,7 @@ impl Scenario<'_> {
                 Some(Step::DeadLetter(verdict.reason.clone()))
             }
             None if fate.executions > 1 => None,
-            other => anyhow::bail!("the engine gave a failing record the fate {other:?}"),
+            other => anyhow::bail!("the engine gave a failing record the outcome {other:?}"),
         };
         Ok((fate, step))
     }

@@ -187,12 +187,12 @@ fn a_malformed_entry_is_reported_with_its_key() {
         (
             BLOCKERS_KEY,
             BLOCKERS,
-            "the blockers of the key `a\\x00` cannot be read",
+            "the list of retries and dead letters of the key `a\\x00` cannot be read",
         ),
         (
             BLOCKERS_KEY,
             ASIDE,
-            "the blockers of the key `a\\x00` cannot be read",
+            "the list of retries and dead letters of the key `a\\x00` cannot be read",
         ),
         (CLOCK_KEY, CLOCK, "the clock of the task cannot be read"),
     ] {

@@ -78,7 +78,7 @@ pub enum Trouble {
     GroupUnfinished(String, Unfinished),
     #[error(
         "the start group `{0}` has retries or replays left in `{1}`\n\
-         hint: run its pipeline until `redrive lag` shows due records only in the lane `source`, and nothing waiting"
+         hint: run its pipeline until `redrive lag` shows due records only in the row `source`, and nothing waiting"
     )]
     GroupRetries(String, TopicName),
     #[error("the start groups `{0}` and `{1}` have different offsets\nhint: list only one of them")]

@@ -24,7 +24,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Delivery {
-    /// The lane and offset that the record was read from. Matches the outcome to this call.
+    /// The topic and offset that the record was read from. Matches the outcome to this call.
     pub id: DeliveryId,
     /// The record, with its identity, origin and earlier failures.
     pub envelope: Arc<Envelope>,
@@ -33,9 +33,9 @@ pub struct Delivery {
     pub attempt: u32,
     /// The number of this call within the attempt, from 1. It grows with each in-place retry.
     pub execution: u32,
-    /// When the retry was due. `None` on the source lane.
+    /// When the retry was due. `None` for a source record.
     pub due: Option<Timestamp>,
-    /// How long after `due` the call starts. `None` on the source lane and for in-place retries.
+    /// How long after `due` the call starts. `None` for a source record and for in-place retries.
     pub lateness: Option<Duration>,
     /// The key and value as JSON, if the handler has `body = "json"`. `None` for a tombstone. The
     /// envelope keeps the original bytes.

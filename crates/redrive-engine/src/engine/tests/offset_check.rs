@@ -88,7 +88,7 @@ fn a_record_in_its_call_is_not_skipped() {
     let finished = std::iter::once(Offset(2)..Offset(3)).collect();
     assert_blocks(
         |lane| lane.finished = finished,
-        "2 would be finished without a fate",
+        "2 would be finished without an outcome",
     );
 }
 
@@ -96,7 +96,7 @@ fn a_record_in_its_call_is_not_skipped() {
 fn an_unread_offset_is_not_skipped() {
     assert_blocks(
         |lane| lane.next_read = Offset(1),
-        "1 would be finished without a fate",
+        "1 would be finished without an outcome",
     );
 }
 
@@ -110,7 +110,10 @@ fn an_offset_is_not_lowered() {
 
 #[test]
 fn a_record_is_not_committed_twice() {
-    assert_blocks(|lane| lane.committed = Offset(1), "0 would get two fates");
+    assert_blocks(
+        |lane| lane.committed = Offset(1),
+        "0 would get two outcomes",
+    );
 }
 
 #[test]

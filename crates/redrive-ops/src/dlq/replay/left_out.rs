@@ -41,7 +41,7 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
             "they are failures of another consumer group; if your consumer must get them, pass --reason other-group"
         }
         "repeat-failure" => {
-            "they report the failure of a return, and are no new records; resend the first failure, or replay its case"
+            "they report the failure of a returned record, and are no new records; resend the first failure, or replay its case"
         }
         "bad-header-name" => {
             "a header name is not UTF-8; only `edit` sends them, without that header, and it needs `allow-edit`"

@@ -12,7 +12,7 @@ use strum::{EnumMessage, IntoStaticStr};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, EnumMessage, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub(super) enum Gauge {
-    /// Records of a tier, or offsets of another lane, that are due and have no fate.
+    /// Records of a tier, or offsets of another topic, that are due and have no outcome.
     DueRecords,
     /// Due records that are deferred; absent if there are none.
     DeferredRecords,
@@ -24,13 +24,13 @@ pub(super) enum Gauge {
     FinishedRecords,
     /// High watermark minus committed offset.
     ClassicLagRecords,
-    /// For how long the first record without a fate has been due.
+    /// For how long the first record without an outcome has been due.
     DueLagSeconds,
     /// Seconds until the first waiting record is due.
     NextDueSeconds,
     /// Committed offset minus log start.
     RetentionMarginOffsets,
-    /// Until retention may delete the first record without a fate.
+    /// Until retention may delete the first record without an outcome.
     ExpiresInSeconds,
     /// As redrive_due_records, under the name that kafka-lag-exporter uses.
     KafkaConsumergroupGroupLag,
@@ -50,9 +50,9 @@ pub(super) enum Gauge {
     JobsFullTasks,
     /// Failed calls since the last success while a pipeline is FAILING, else 0.
     ConsecutiveFailures,
-    /// Seconds until retention may delete the evidence of the first case that needs attention.
+    /// Seconds until retention may delete the first unresolved dead letter, or a source record that one refers to.
     CaseEvidenceExpiresSeconds,
-    /// Offsets that were deleted unread, until `redrive lag ack`.
+    /// Offsets that were deleted unread or skipped by an offset reset, until `redrive lag ack`.
     UnacknowledgedLostRecords,
     /// Workers of all processes with a recent heartbeat.
     LiveWorkers,

@@ -162,7 +162,7 @@ fn why_late(lag: &PipelineLag) -> String {
         Some(WaitReason::Predecessor) => {
             "records are deferred behind an earlier one of their key, such as a retry"
         }
-        Some(WaitReason::JobSlot) => "records wait for a job slot",
+        Some(WaitReason::JobSlot) => "records wait because `max-open` is reached",
         Some(WaitReason::Schema) => {
             "records wait for the schema registry, or for a change of the topology"
         }

@@ -53,7 +53,7 @@ pub enum ProblemKind {
     SourceTrouble,
     #[strum(message = "returns records that nobody reads")]
     ReturnsUnread,
-    #[strum(message = "misses failures of its returns")]
+    #[strum(message = "misses failures of its returned records")]
     FailuresUnread,
     #[strum(message = "has a source that its consumer reads")]
     LiveSource,

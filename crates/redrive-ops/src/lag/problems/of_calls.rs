@@ -174,7 +174,7 @@ fn calls_hung(lag: &PipelineLag) -> Option<Problem> {
     let is_silent = lag.evidence.success_age.map(Duration::from_millis) >= Some(HUNG_AFTER);
     let taken = |workers: String| {
         format!(
-            "hung calls take all concurrency slots of {workers}, the oldest for {}; other records wait until the handler responds or a call times out",
+            "hung calls fill the concurrency limit of {workers}, the oldest for {}; other records wait until the handler responds or a call times out",
             span(oldest)
         )
     };

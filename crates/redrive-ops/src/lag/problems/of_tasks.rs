@@ -52,7 +52,7 @@ fn lost(lag: &PipelineLag) -> Option<Problem> {
             )
         } else {
             format!(
-                "{offsets} offsets were deleted before their fate was committed, in {place}; records that had not been fetched are lost; acknowledge the loss after a worker has passed these offsets"
+                "{offsets} offsets were deleted before their outcome was committed, in {place}; records that had not been fetched are lost; acknowledge the loss after a worker has passed these offsets"
             )
         };
         (why, ActionKind::Workers)

@@ -73,10 +73,12 @@ pub(in crate::http::operations) struct Keys {
     more: usize,
     /// The `after` of the next page.
     next: Option<String>,
-    /// Whether versions are left out, and the keys that no blocker shows. The state topic does not show
-    /// which of them repeat a masked field. An order key from the value also requires the operator role.
+    /// Whether versions are left out, and the keys that no retry or dead letter shows. The state topic
+    /// does not show which of them repeat a masked field. An order key from the value also requires the
+    /// operator role.
     masked: bool,
-    /// Why blockers are missing, if their topics could not be read to the end.
+    /// Why the retries and dead letters that keys wait for are missing, if their topics could not be
+    /// read to the end.
     blockers_error: Option<String>,
 }
 
@@ -84,7 +86,7 @@ pub(in crate::http::operations) struct Keys {
 #[derive(Debug, Serialize, ToSchema)]
 struct KeyState {
     source_topic: String,
-    /// That of its held records, or else of its blocker.
+    /// That of its held records, or else of the retry or dead letter that it waits for.
     #[schema(value_type = Option<String>)]
     tenant: Option<Redacted>,
     /// Null if the key waits for a missing version, or for a record that is being handled.

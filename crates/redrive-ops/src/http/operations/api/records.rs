@@ -66,7 +66,7 @@ pub(in crate::http::operations) struct WaitingRequest {
     /// Its `cases` are the names of waiting records, like `retry.10m/3/17`.
     filter: FilterArgs,
     /// Only this tier, like `retry.10m`, or the `deferred` records. Deferred source records are listed
-    /// with that lane, with a tenant, or by name, like `source/3/17`.
+    /// with `deferred`, with a tenant, or by name, like `source/3/17`.
     lane: Option<String>,
     #[schema(minimum = 1, maximum = 500)]
     rows: Option<usize>,
@@ -79,10 +79,10 @@ pub(in crate::http::operations) struct WaitingRequest {
 pub(in crate::http::operations) struct WithdrawRequest {
     /// Its `cases` are the names of waiting records, like `retry.10m/3/17`.
     filter: FilterArgs,
-    /// Only this tier, or the `deferred` records. Deferred source records are cancelled only with that
-    /// lane, or by name, like `source/3/17`.
+    /// Only this tier, or the `deferred` records. Deferred source records are cancelled only with
+    /// `deferred`, or by name, like `source/3/17`.
     lane: Option<String>,
-    /// Required without a filter and a lane.
+    /// Required without `filter` and `lane`.
     all: bool,
     /// Only for a cancel: the records that wait behind these become dead letters without calls.
     dead_letter_backlog: bool,
@@ -124,7 +124,7 @@ pub(in crate::http::operations) struct WaitingRecords {
     records: Vec<WaitingRecord>,
     /// The `after` of the next page.
     next: Option<String>,
-    /// The deferred source records that only the lane `deferred` selects, before the filter.
+    /// The deferred source records that only `deferred` as the `lane` selects, before the filter.
     unselected_source: usize,
 }
 
@@ -170,8 +170,8 @@ pub(in crate::http::operations) struct WithdrawPreview {
     /// Instead of `releases`, if those records become dead letters.
     #[serde(skip_serializing_if = "Option::is_none")]
     backlog: Option<ReleasedKeys>,
-    /// The deferred source records that only the lane `deferred` selects. Of the filter, only the tenant
-    /// narrows this count.
+    /// The deferred source records that only `deferred` as the `lane` selects. Of the filter, only the
+    /// tenant narrows this count.
     unselected_source: usize,
 }
 
