@@ -211,7 +211,7 @@ keda:
   # Create a ScaledObject. Requires KEDA. Cannot be combined with `hpa`.
   enabled: false
   # Minimum number of pods. It cannot be 0, because the pods serve the scaling metric and commit the offsets of
-  # idle lanes.
+  # idle topics.
   minReplicas: 1
   # Maximum number of pods.
   maxReplicas: 6

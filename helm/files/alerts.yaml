@@ -450,7 +450,7 @@ groups:
           description: "The slowest 1% of a tier's retries start long after their due time."
           runbook_url: docs/runbooks/lateness-high.md
 
-      # Uses the fate label: a redrive_dead_letters_total series starts above 0, so rate() misses its first records.
+      # Uses the `fate` label: a redrive_dead_letters_total series starts above 0, so rate() misses its first records.
       - alert: RedriveDeadLetterRate
         expr: |
           sum by (namespace, app, pipeline) (rate(redrive_records_total{fate="dead-letter"}[10m]))

@@ -25,7 +25,7 @@ const OPEN_CASES: Places = &[
 const DUE: Places = &[
     ("overview/Due", ""),
     ("overview/Due records", ""),
-    ("pipeline/Due by lane", ""),
+    ("pipeline/Due by topic", ""),
 ];
 const READY_WORKERS: Places = &[("overview/Ready", "")];
 const ERROR_PERCENT: Places = &[("overview/Errors", "")];
@@ -34,8 +34,8 @@ const ERROR_PERCENT: Places = &[("overview/Errors", "")];
 const NEED_CASES: &[&str] = &[
     "dead-letters/Oldest",
     "dead-letters/Oldest case",
-    "dead-letters/Evidence expires in",
-    "dead-letters/Evidence lost",
+    "dead-letters/Dead letters expire in",
+    "dead-letters/Deleted dead letters",
 ];
 /// These panels can know nothing while the due records are unknown.
 const NEED_OFFSETS: &[&str] = &[
