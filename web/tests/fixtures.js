@@ -142,7 +142,7 @@ export const failing = more => empty({
 export const deadLetters = more =>
   empty({ incident: { kind: 'DEAD_LETTERS', reason: '3 open dead letters', next: GROUPS, primary: true }, next: GROUPS, ...more });
 
-const HUNG = { kind: 'CALLS_HUNG', reason: 'hung calls take all concurrency slots of worker 0/0', next: 'redrive status payments' };
+const HUNG = { kind: 'CALLS_HUNG', reason: 'hung calls fill the concurrency limit of worker 0/0', next: 'redrive status payments' };
 const BLOCKED_KEY = { kind: 'KEY_BLOCKED', reason: 'task 7: a key has been blocked for 12m', next: 'redrive versions ls --held --pipeline payments' };
 
 export const keyBlocked = more => waitingOnly({

@@ -194,7 +194,7 @@ describe('the page', () => {
     const steps = [
       ['Tab', /^Overview/], ['Tab', /^Workers/], ['Tab', /^Command line/], ['Enter', /^Command line/], ['Tab', /^Copy redrive lag payments/], ['Enter', /^Copied/],
       ['Tab', /^Command line/], ['Tab', /^3 workers/], ['Tab', /^5 minutes/], ['Tab', /^15 minutes/], ['Tab', /^1 hour/], ['Tab', /^24 hours/],
-      ['Tab', /^Worst partitions$/], ['Enter', /^Worst partitions$/], ['Tab', /^Worst partitions of payments$/], ['Tab', /^Next$/], ['Tab', /^Lanes$/],
+      ['Tab', /^Worst partitions$/], ['Enter', /^Worst partitions$/], ['Tab', /^Worst partitions of payments$/], ['Tab', /^Next$/], ['Tab', /^Topics$/],
       ['Tab', /^JSON/], ['Tab', /^Metrics/],
     ];
     for (const [key, reached] of steps) {
@@ -260,7 +260,7 @@ describe('the page', () => {
     await show(JSON.parse(JSON.stringify(STATES.several), (field, value) => typeof value === 'string' && !['state', 'label', 'kind', 'severity'].includes(field) ? value + markup : value));
     await assertFits(page, 'long names');
     await page.locator('.overview a').first().click();
-    await says(page, /Lanes/);
+    await says(page, /Topics/);
     await unfold(page);
     assert.equal(await words(page, 'h1'), `invoices${markup}`);
     assert.equal(await page.locator('img').count(), 0);

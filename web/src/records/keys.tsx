@@ -36,7 +36,7 @@ export function Keys({ pipeline, query }: Place): VNode {
     {found && !rows.length && !isPaged && <p class="nothing">
       {query.key ? 'This key has no state.' : Object.keys(query).length ? 'Nothing matches.' : 'No record is held, and no key is blocked by a record in a tier.'}
     </p>}
-    {found?.blockers_error && <Message tone="warn" text="Some blockers could not be read" hint={found.blockers_error} />}
+    {found?.blockers_error && <Message tone="warn" text="Some of the retries and dead letters that keys wait for could not be read" hint={found.blockers_error} />}
     {found?.masked && rows.length > 0 && <div class="row">
       <small>Versions are hidden, and so are keys that may repeat a masked field. With a mask, only an admin can unmask them, which is audited. A key from the value requires the operator role.</small>
       {may('admin') && <button onClick={() => reload(load({ unmask: true }))}>Unmask</button>}

@@ -2,7 +2,7 @@
 
 const WORDS = new Map([
   ['awaiting', 'needs action'], ['wont-fix', 'won’t fix'], ['obeyed', 'done'], ['true', 'yes'], ['max-replays', 'max-replays'],
-  ['expedite', 'retry now'], ['ls', 'list'],
+  ['expedite', 'retry now'], ['ls', 'list'], ['evidence-lost', 'dead letter deleted'],
   ['keep-blocked', 'keep them blocked'], ['skip-version', 'skip this version'],
 ]);
 

@@ -70,13 +70,13 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
     summary={worst && field ? `${worst.name} has ${field === 'due' ? marked(worst.due, worst.due_accuracy) : atMost(worst[field])} ${field}` : 'all are caught up'}
     note="Counts with ≤ are offsets."
     columns={{
-      'Lane / partition': of => of.name, ...NUMBERS, 'No commit for': of => span(of.stalled_seconds || null),
+      'Topic / partition': of => of.name, ...NUMBERS, 'No commit for': of => span(of.stalled_seconds || null),
       'Committed': of => of.committed ?? 'none', 'Worker': of => p.workers.find(worker => worker.tasks.includes(of.partition))?.name ?? 'none',
     }} />;
 }
 
 export function LanesTable({ p }: { p: PipelineLag }): VNode {
-  return <Table title="Lanes" pipeline={p.pipeline} summary={plural(p.lanes.length, 'topic')} rows={p.lanes}
+  return <Table title="Topics" pipeline={p.pipeline} summary={plural(p.lanes.length, 'topic')} rows={p.lanes}
     note={`Counts with ≤ are offsets. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
-    columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
+    columns={{ 'Topic': of => of.lane, ...NUMBERS, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Name in Kafka': of => of.topic }} />;
 }
