@@ -41,8 +41,9 @@ enum TopicsCommand {
         #[command(flatten)]
         view: OutputArgs,
     },
-    /// Apply the plan to each pipeline that has no refusal. Never deletes or shrinks a topic. The only setting it changes is
-    /// max.message.bytes of redrive's own topics
+    /// Apply the plan to each pipeline that has no refusal. Never deletes or shrinks a topic. On
+    /// redrive's existing topics it only adds partitions and raises max.message.bytes,
+    /// min.insync.replicas and retention.ms
     Apply {
         /// Only list the changes, like `plan`
         #[arg(long)]

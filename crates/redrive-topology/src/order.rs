@@ -438,7 +438,7 @@ table!(
     const FORGET_AFTER: Setting<Option<Duration>> = key(
         "forget-after",
         &OrWord(Durations(Duration::from_secs(1)..=CENTURY), "never"),
-        "A guard [forgets a key](../operations/commands.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: {default}; with offsets, `retry.deadline` plus `dead-letter.retention` plus 7 days.",
+        "A guard [forgets a key](../operations/commands.md#forgetting-keys) this long after its last applied or attempted version, unless the key has an open case. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: {default}; with offsets, `retry.deadline` plus `dead-letter.retention` plus 7 days.",
     )
     .with_default("never");
 );

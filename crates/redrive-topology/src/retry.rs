@@ -270,7 +270,7 @@ table!(
     const LAST_TIER_REPEATS: Setting<Option<u32>> = key(
         "last-tier-repeats",
         &CountOr("until-deadline"),
-        "How many times the last tier is used: {min} to {max}, or until `deadline` (at most 999,000 times). With a number, retries can end long before the deadline. Default: {default}.",
+        "How many times the last tier is used: {min} to {max}, or until `deadline` (at most 999,000 times). With a number, retries can end long before the deadline, except during an outage of the handler. Default: {default}.",
     )
     .with_default("1");
 
@@ -354,7 +354,7 @@ pub(crate) const EXPIRES_AFTER: Setting<Option<Duration>> = key(
 pub(crate) const DUE: Setting = key(
     "due",
     &Shape::AnyOf(&[Shape::Table(&DUE_TABLE), OFF]),
-    "Delayed delivery: the record waits in the tiers until the time in this header, as text: epoch milliseconds, epoch seconds of ten digits, or RFC 3339. A missing or past time means no delay. Any other number below 13 digits, except 0, gives a [warning](../operations/lag.md#data-warnings). An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: {default}.",
+    "Delayed delivery: the record waits in the tiers until the time in this header, as text: epoch milliseconds, epoch seconds of ten digits, or RFC 3339. A missing or past time means no delay. With any other number below 13 digits, except 0, the record waits, unless `assume` has `small-due-time-is-past`. An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: {default}.",
 )
 .with_default("off");
 

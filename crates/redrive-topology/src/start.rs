@@ -108,7 +108,7 @@ pub(crate) const START: Key = key(
         Shape::Timestamp,
         Shape::Table(&START_TABLE),
     ]),
-    "Where to start if the group has no committed offset. Required.",
+    "Where to start if neither the group nor the state topic has an offset. Required.",
 );
 
 table!(

@@ -62,8 +62,8 @@ impl Outcome {
     /// Returns a failure with the given class and reason.
     ///
     /// `class` decides whether the record is retried, unless a failure rule of the topology matches
-    /// `reason` as its `code`. `detail` is free text for operators. It is written to headers and
-    /// logs, so keep the payload out of it.
+    /// `reason` as its `code`. `detail` is free text for operators. It is written to the header
+    /// `redrive-detail`, so keep the payload out of it.
     pub fn failed(class: Class, reason: ReasonName, detail: impl Into<String>) -> Self {
         let cause = Cause::Named { class, reason };
         Self::Failed(Failure::new(cause, detail))

@@ -163,7 +163,7 @@ table!(
     const TOKEN: Key<Token> = key(
         "token",
         &Parsed(Shape::Text, token),
-        "A bearer token for `Authorization`, from `env` or `file`. A token from a `file` is read again when the handler returns 401.",
+        "A bearer token for `Authorization`, from `env` or `file`. A token from a `file` is read again when the handler returns 401 or 403.",
     );
 
     const CA_FILE: Key<PathBuf> = login::CA_FILE;
