@@ -21,7 +21,7 @@
 {{- end -}}
 {{- $edition := toString ($given.edition | default 1) -}}
 {{- if eq $edition "1" -}}
-{{- fail "topology: `edition = 2` is required; hint: in a new file, write `edition = 2` as the first line; a running deployment must first follow the upgrade step in docs/operations/editions.md, whose settings keep its idempotency keys and behaviour" -}}
+{{- fail "topology: `edition = 2` is required; hint: in a new file, write `edition = 2` as the first line; a running deployment must first follow the upgrade step in docs/guide/upgrade.md, whose settings keep its idempotency keys and behaviour" -}}
 {{- else if ne $edition "2" -}}
 {{- fail "topology: this version of the chart reads only edition 2; hint: write `edition = 2`, or upgrade the chart" -}}
 {{- end -}}

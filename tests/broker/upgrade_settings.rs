@@ -1,4 +1,4 @@
-//! What each setting of the upgrade step in `docs/operations/editions.md` does.
+//! What each setting of the upgrade step in `docs/guide/upgrade.md` does.
 //!
 //! `identity.default-id` is tested in `frameworks::ids`.
 

@@ -12,7 +12,7 @@ from release import TOPOLOGY, WORKERS, ReleaseTest
 
 COMMIT = os.environ["REDRIVE_K8S_PREVIOUS_COMMIT"]
 EDITION_1 = TOPOLOGY.replace("edition = 2\n", "")
-EDITIONS = (PROJECT / "docs/operations/editions.md").read_text()
+EDITIONS = (PROJECT / "docs/guide/upgrade.md").read_text()
 UPGRADE_STEP = tomllib.loads(re.findall(r"(?s)```toml\n(.*?)```", EDITIONS)[0])
 
 

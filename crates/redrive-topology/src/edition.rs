@@ -8,7 +8,7 @@ use crate::shape::Shape;
 /// Up to version 0.5.0, a file without the key had edition 1. Accepting it would silently change
 /// its idempotency keys.
 const UPGRADE_HINT: &str = "in a new file, write `edition = 2` as the first line; a running deployment must first \
-    follow the upgrade step in docs/operations/editions.md, whose settings keep its idempotency keys and behaviour";
+    follow the upgrade step in docs/guide/upgrade.md, whose settings keep its idempotency keys and behaviour";
 
 /// Reports a file whose top-level key `edition` is not 2.
 pub(crate) fn check(top: &Section<'_>) {
@@ -37,5 +37,5 @@ pub(crate) fn check(top: &Section<'_>) {
 pub(crate) const EDITION: Key = required(
     "edition",
     &Shape::Edition,
-    "The version of the file's format. A deployment that has run without it needs an [upgrade step](../operations/editions.md).",
+    "The version of the file's format. A deployment that has run without it needs an [upgrade step](../guide/upgrade.md#a-file-without-the-edition).",
 );

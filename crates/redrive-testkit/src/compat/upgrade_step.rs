@@ -1,9 +1,9 @@
-//! Applies the documented upgrade steps to a topology, with the block of `docs/operations/editions.md`.
+//! Applies the documented upgrade steps to a topology, with the block of `docs/guide/upgrade.md`.
 
 use toml::de::DeTable;
 use toml::{Table, Value, toml};
 
-const PAGE: &str = include_str!("../../../../docs/operations/editions.md");
+const PAGE: &str = include_str!("../../../../docs/guide/upgrade.md");
 
 /// Returns a current topology with the ids and the behaviour of `text`. A text that needs a step loses its
 /// comments and layout, so edit it first.

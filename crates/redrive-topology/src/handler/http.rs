@@ -150,7 +150,7 @@ table!(
     const PROTOCOL: Setting<HttpProtocol> = key(
         "protocol",
         &[("http1", HttpProtocol::Http1), ("http2", HttpProtocol::Http2)],
-        "HTTP/1.1 with keep-alive, or [HTTP/2](performance.md#http2) on one connection. There is no negotiation, so the servers of `url` and `verify` must support it. Default: {default}.",
+        "HTTP/1.1 with keep-alive, or [HTTP/2](http-handler.md#http2) on one connection. There is no negotiation, so the servers of `url` and `verify` must support it. Default: {default}.",
     )
     .with_default("http1");
 

@@ -36,7 +36,7 @@ fn a_file_of_edition_1_is_refused_with_the_line_for_a_new_file_and_the_upgrade_s
         for part in [
             problem,
             "in a new file, write `edition = 2`",
-            "a running deployment must first follow the upgrade step in docs/operations/editions.md",
+            "a running deployment must first follow the upgrade step in docs/guide/upgrade.md",
             "has 1 problem",
         ] {
             assert!(refusal.contains(part), "{refusal}");
