@@ -1,8 +1,9 @@
-//! The documentation: its TOML examples compile, its links resolve, and the README stays short.
+//! The documentation: its TOML examples compile, its links resolve, and the README and the glossary stay short.
 
 mod examples;
 mod links;
 mod markdown;
+mod vocabulary;
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Finds the links, anchors and TOML blocks of a Markdown page.
+//! Finds the links, anchors, prose and TOML blocks of a Markdown page.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,8 @@ pub(super) struct Page {
     /// The destinations of links and images.
     pub(super) links: Vec<Located>,
     pub(super) anchors: BTreeSet<String>,
+    /// The text outside of code.
+    pub(super) prose: Vec<Located>,
     /// The contents of each block, with the line of its opening fence.
     pub(super) toml_blocks: Vec<Located>,
 }
@@ -28,17 +30,27 @@ impl Page {
         // The text since the start of the last heading or code block.
         let mut text = String::new();
         let mut toml_line = None;
+        let mut is_in_block = false;
         for (event, range) in Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter() {
             let line = || source[..range.start].matches('\n').count() + 1;
             match event {
                 Event::Start(Tag::Heading { .. }) => text.clear(),
                 Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) => {
                     text.clear();
+                    is_in_block = true;
                     toml_line = (language.split([' ', ',']).next() == Some("toml")).then(line);
+                }
+                Event::Text(part) if !is_in_block => {
+                    text.push_str(&part);
+                    page.prose.push(Located {
+                        line: line(),
+                        text: part.to_string(),
+                    });
                 }
                 Event::Text(part) | Event::Code(part) => text.push_str(&part),
                 Event::End(TagEnd::Heading(_)) => page.add_heading(&text),
                 Event::End(TagEnd::CodeBlock) => {
+                    is_in_block = false;
                     let text = text.clone();
                     page.toml_blocks
                         .extend(toml_line.take().map(|line| Located { line, text }));
