@@ -112,6 +112,7 @@ fn a_record_that_crashes_the_handler_until_its_deadline_keeps_no_other_record_re
     let mut app = started(SLOW);
     let pipeline = Quickstart::readme(&app.url())
         .set("retry", "tiers", SHORT_TIERS)
+        .set("retry", "last-tier-repeats", "'until-deadline'")
         .create();
     let crash = Crash::provoke(&app, &pipeline);
     supervise(&mut app, "every good order has a fate", || {

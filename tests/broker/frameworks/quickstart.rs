@@ -34,9 +34,7 @@ impl Quickstart {
     /// With tiers of 1 s and 2 s. The last tier does not repeat, so only the defaults can carry a
     /// record through an outage.
     pub(super) fn new(url: &str) -> Self {
-        Self::readme(url)
-            .without("last-tier-repeats")
-            .replace("tiers", r#"["1s", "2s"]"#)
+        Self::readme(url).replace("tiers", r#"["1s", "2s"]"#)
     }
 
     /// With the README's retry schedule.
