@@ -3,6 +3,7 @@
 use redrive_core::record::position::Lane;
 use redrive_testkit::load::{Record, Sender};
 use redrive_testkit::process::status_kib;
+use redrive_testkit::wait::until_count_reaches;
 use serde_json::json;
 
 use crate::admin_api::AdminPort;
@@ -93,10 +94,7 @@ fn half_a_million_keys_fit(order: &str, class: &str) {
     for run in 1..=2 {
         outage.test.produce([("healthy", "value")]);
         let process = outage.start();
-        // In steps, so that only a standstill is a timeout.
-        for offset in (0..=2 * KEYS).step_by(50_000) {
-            eventually("the source is read", || outage.committed() >= offset);
-        }
+        until_count_reaches("the source is read", 2 * KEYS, || outage.committed());
         outage.test.await_outputs(run);
         assert_eq!(outage.list_within_budget(&process), KEYS);
         assert_eq!(process.end().code(), Some(0));
@@ -119,9 +117,7 @@ fn beyond_the_limit_the_partition_pauses_and_status_says_why() {
     let outage = Outage::new("", "transient", 256);
     outage.produce(KEYS, 1_000);
     let process = outage.start();
-    for offset in (0..=60_000).step_by(10_000) {
-        eventually("the source is read", || outage.committed() >= offset);
-    }
+    until_count_reaches("the source is read", 60_000, || outage.committed());
     eventually("the pause is reported", || {
         format!("{:?}", redrive(&outage.test.text, &["status"])).contains("too many blocked keys")
     });

@@ -12,6 +12,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::state::applied_key;
 use redrive_core::state::commit_mark::CommitMark;
+use redrive_testkit::wait::until_count_reaches;
 use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -478,12 +479,9 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     );
     let all = i64::try_from(many).unwrap();
     let first = Binary::run(&text, 0);
-    // Wait in steps, because a busy machine needs more than one timeout for all records.
-    for tenths in 1..=10 {
-        eventually("more are applied", || {
-            committed(kafka, &topology, Lane::Source) >= all * tenths / 10
-        });
-    }
+    until_count_reaches("all are applied", all, || {
+        committed(kafka, &topology, Lane::Source)
+    });
     assert_eq!(first.end().code(), Some(0));
 
     // The first record is stale and the second is not.

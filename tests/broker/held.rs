@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use redrive_testkit::wait::until_count_reaches;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
@@ -52,7 +53,7 @@ fn contiguous_versions_are_applied_once_and_in_order_during_rebalances() {
     let finished = || output(kafka, &topology).len();
     let (version, moves) = move_tasks(kafka, &topology, &text, finished);
     let sent = KEYS * usize::try_from(version).unwrap();
-    eventually("every version has its effect", || finished() >= sent);
+    until_count_reaches("every version has its effect", sent, finished);
     assert_eq!(settled.end().code(), Some(0));
 
     let keys = by_key(&output(kafka, &topology));

@@ -24,3 +24,18 @@ pub fn eventually(what: &str, mut is: impl FnMut() -> bool) {
         thread::sleep(pause.clamp(Duration::from_millis(50), Duration::from_millis(400)));
     }
 }
+
+/// Polls `count` until it reaches `target`. Only a standstill is a timeout, so the work may take any time.
+pub fn until_count_reaches<T: PartialOrd>(what: &str, target: T, mut count: impl FnMut() -> T) {
+    let mut highest = count();
+    while highest < target {
+        eventually(what, || {
+            let current = count();
+            let has_risen = current > highest;
+            if has_risen {
+                highest = current;
+            }
+            has_risen
+        });
+    }
+}
