@@ -172,7 +172,7 @@ impl EndpointHandler {
         request: impl Fn() -> HttpRequest,
     ) -> Result<FullResponse, Failure> {
         if !self.recipients.include(url) {
-            let request = || self.recipients.strip(request());
+            let request = || self.recipients.strip(request(), &self.template);
             return self.exchange(client, request, self.limits(timeout)).await;
         }
         let Some(token) = &self.token else {

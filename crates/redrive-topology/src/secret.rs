@@ -51,7 +51,7 @@ pub fn read(path: &Path) -> Result<String, TextError> {
 }
 
 /// Whether the value under this name is a secret.
-pub(crate) fn holds_secret(name: &str) -> bool {
+pub fn holds_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     if SECRET_PROPERTIES.contains(&name.as_str()) {
         return true;

@@ -7,7 +7,7 @@ use redrive_handler::http::call_job;
 use tempfile::NamedTempFile;
 
 use super::mutual_tls;
-use super::place::{declared, deliver, delivery, envelope, failure};
+use super::place::{declared, deliver, delivery, envelope, failure, header};
 use super::server::{Server, answer, bytes};
 use super::tls::fixture;
 
@@ -57,6 +57,32 @@ async fn calls_polls_and_verifications_on_another_server_have_credentials_only_i
             }
             assert!(seen.header("idempotency-key").is_some());
         }
+    }
+}
+
+#[tokio::test]
+async fn a_pattern_forwards_a_secret_header_to_another_server_only_if_credentials_are_shared() {
+    for is_shared in [false, true] {
+        let partner = Server::with_response(bytes(200, &[], b"")).await;
+        let keys = format!(
+            "handler.http.forward-headers = ['*']\n\
+             handler.http.routes = [{{ url = '{}', share-credentials = {is_shared} }}]",
+            partner.url
+        );
+        let secrets = ["authorization", "cookie", "x-api-key"];
+        let mut record = envelope(Some(b"{}"));
+        let names = secrets.into_iter().chain(["x-region"]);
+        record.foreign = names.map(|name| header(name, Some(b"abc"))).collect();
+
+        let handler = declared("http://localhost/", &keys);
+        assert_eq!(handler.handle(delivery(record)).await, Outcome::done());
+
+        let seen = &partner.seen()[0];
+        for name in secrets {
+            assert_eq!(seen.header(name).is_some(), is_shared, "{name}");
+        }
+        assert_eq!(seen.header("x-region"), Some("abc"));
+        assert!(seen.header("idempotency-key").is_some());
     }
 }
 

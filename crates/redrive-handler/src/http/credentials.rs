@@ -8,6 +8,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use url::Url;
 
 use crate::http::client::HttpRequest;
+use crate::http::request::RequestTemplate;
 use redrive_topology::model::{ClientLogin, HttpHandler, Text};
 
 /// A shorter text is hardly a secret, and masking it would garble messages.
@@ -47,8 +48,17 @@ impl Recipients {
     }
 
     /// Removes the headers that are only for these servers.
-    pub(super) fn strip(&self, mut request: HttpRequest) -> HttpRequest {
-        for name in &self.headers {
+    pub(super) fn strip(
+        &self,
+        mut request: HttpRequest,
+        template: &RequestTemplate,
+    ) -> HttpRequest {
+        let sent = request.headers().keys();
+        let forwarded: Vec<_> = sent
+            .filter(|name| template.forwards_secret(name))
+            .cloned()
+            .collect();
+        for name in self.headers.iter().chain(&forwarded) {
             request.headers_mut().remove(name);
         }
         request

@@ -22,6 +22,7 @@ use redrive_topology::model::{
     CloudEvents, FRAMING_HEADERS, Format, HttpHandler, HttpProtocol, IDENTITY_HEADERS, Pipeline,
     Shown, VerifyMethod,
 };
+use redrive_topology::secret::holds_secret;
 
 mod batch;
 
@@ -348,6 +349,11 @@ impl RequestTemplate {
             }
         }
         headers
+    }
+
+    /// Whether a pattern in `forward-headers` selects this header, and its name is that of a secret.
+    pub(super) fn forwards_secret(&self, name: &HeaderName) -> bool {
+        holds_secret(name.as_str()) && self.by_pattern(name.as_str()).is_some()
     }
 
     /// A pattern never selects a header that redrive or the topology sets, or one that changes how a body is read.

@@ -102,7 +102,8 @@ impl HttpHandler {
     }
 
     /// The names of the request headers that may be credentials. A secret header can have any name, so
-    /// these are all of `headers` that do not describe the body or the client.
+    /// these are all of `headers` that do not describe the body or the client. Any pattern in
+    /// `forward-headers` can select a secret name, so it is listed too.
     pub fn credential_headers(&self) -> impl Iterator<Item = &str> {
         let is_descriptive = |name: &str| {
             let name = name.to_ascii_lowercase();
@@ -115,7 +116,7 @@ impl HttpHandler {
         let forwarded = self.forward_headers.iter().map(HeaderName::as_str);
         named
             .filter(move |name| !is_descriptive(name))
-            .chain(forwarded.filter(|name| holds_secret(name) && !name.ends_with('*')))
+            .chain(forwarded.filter(|name| holds_secret(name) || name.ends_with('*')))
     }
 
     /// The URLs of the handler, its routes and `verify`.

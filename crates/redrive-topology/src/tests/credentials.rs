@@ -40,6 +40,7 @@ fn another_origin_needs_a_decision_for_every_kind_of_credential() {
         "token.env = 'A'",
         "headers.x-shop = 'abc'",
         "forward-headers = ['Authorization']",
+        "forward-headers = ['x-*']",
         "signing-secrets = [{ env = 'A' }]",
         "oauth2 = { token-url = 'https://login/', client-id = 'a', client-secret.env = 'A' }",
     ] {
