@@ -86,7 +86,7 @@ groups:
           description: "No process has a current report of these pipelines, so their other problems are unknown."
           runbook_url: docs/runbooks/lag-not-measured.md
 
-      # After a graceful shutdown, the problem is a warning for 45 s. Unlike `for`, the offset counts that time.
+      # The offset leaves a process 30 s to restart.
       - alert: RedriveStopped
         expr: |
           count by (namespace, app) (
@@ -230,8 +230,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.app }}/{{ $labels.pipeline }} cannot copy a source topic, or has none"
-          description: "A source topic is missing, deleted, forbidden or unavailable, or no topic matches."
+          summary: "{{ $labels.app }}/{{ $labels.pipeline }} cannot copy a source topic"
+          description: "A source topic is forbidden or unavailable, or a worker reports why it waits."
           runbook_url: docs/runbooks/source-trouble.md
 
       - alert: RedriveWorkerError

@@ -84,7 +84,7 @@ spec:
             summary: "{{ $labels.app }} cannot reach the brokers or measure its lag (pipelines: {{ $value }})"
             description: "No process has a current report of these pipelines, so their other problems are unknown."
             runbook_url: docs/runbooks/lag-not-measured.md
-        # After a graceful shutdown, the problem is a warning for 45 s. Unlike `for`, the offset counts that time.
+        # The offset leaves a process 30 s to restart.
         - alert: RedriveStopped
           expr: |
             count by (namespace, app) (
@@ -220,8 +220,8 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} cannot copy a source topic, or has none"
-            description: "A source topic is missing, deleted, forbidden or unavailable, or no topic matches."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} cannot copy a source topic"
+            description: "A source topic is forbidden or unavailable, or a worker reports why it waits."
             runbook_url: docs/runbooks/source-trouble.md
         - alert: RedriveWorkerError
           expr: |
@@ -424,7 +424,7 @@ spec:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} runs retries late in {{ $labels.lane }}"
             description: "The slowest 1% of a tier's retries start long after their due time."
             runbook_url: docs/runbooks/lateness-high.md
-        # Uses the fate label: a redrive_dead_letters_total series starts above 0, so rate() misses its first records.
+        # Uses the `fate` label: a redrive_dead_letters_total series starts above 0, so rate() misses its first records.
         - alert: RedriveDeadLetterRate
           expr: |
             sum by (namespace, app, pipeline) (rate(redrive_records_total{fate="dead-letter"}[10m]))
