@@ -201,7 +201,7 @@ fn print_overview(topology: &Topology, topic: &TopicName, addresses: LocalAddres
         Some(GeneratedToken::fetch(address).ok()?.link(address))
     });
     let console = console.unwrap_or_else(|| format!("http://{}/", addresses.listen));
-    print_stderr(format_args!("Console:           {console}"));
+    print_stderr(format_args!("Web UI:            {console}"));
     print_stderr(format_args!("Kafka broker:      {}", addresses.broker));
     if topology.schema_registry.is_some() {
         print_stderr(format_args!(

@@ -74,7 +74,7 @@ fn assert_retries_and_replays(commands: &str) {
     assert_eq!(outcomes(0), ["output"], "{stdout}");
     assert_eq!(outcomes(1), ["retry", "output"], "{stdout}");
     assert_eq!(outcomes(2), ["dead letter", "output"], "{stdout}");
-    assert_eq!(stderr.matches("Console: ").count(), 1, "{stderr}");
+    assert_eq!(stderr.matches("Web UI: ").count(), 1, "{stderr}");
     assert_eq!(stderr.matches("/#token=").count(), 1, "{stderr}");
     assert!(
         !stderr.contains("simulated"),

@@ -25,17 +25,17 @@ fn ways_on(order: &ReplaySpec, context: &DlqContext) -> Vec<String> {
     let send = context.filtered_command(command, filter, &arguments);
     let policy = &context.client.pipeline().policy;
     let other = if order.kind == ReplayMode::Resend && !is_in_offset_order(policy) {
-        "if they are states: with `due`, the source does not show which is the newest, so check the handler's data first"
+        "if later records have replaced them: with `due`, the source does not show which is the newest, so check the handler's data first"
             .to_owned()
     } else if order.kind == ReplayMode::Resend {
-        "if they are states: resend up to the end of the source, which also sends the later records"
+        "if later records have replaced them: resend up to the end of the source, which also sends the later records"
             .to_owned()
     } else {
         let close = context.filtered_command("dlq close --as stale --note overtaken", cases, &[]);
-        format!("if they are states, close their cases: {close}")
+        format!("if later records have replaced them, close their cases: {close}")
     };
     vec![
-        format!("if the overtaken records are events, send them anyway: {send}"),
+        format!("if the overtaken records are events, such as payments, send them anyway: {send}"),
         other,
     ]
 }

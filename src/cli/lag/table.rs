@@ -133,6 +133,7 @@ fn wait_reason(name: &str) -> &str {
         "job-slot" => "until fewer than `max-open` jobs are open",
         "schema" => "until the registry returns a schema",
         "pause" => "until a pause ends",
+        "unread-or-in-call" => "not read yet or in a call",
         other => other,
     }
 }

@@ -35,7 +35,7 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
             "they were replayed `max-replays` times; --ignore-max-replays sends them again, and `dlq close` gives them up"
         }
         OVERTAKEN => {
-            "they are overtaken, so they could overwrite a later record of their key; --send-overtaken sends them anyway (with a guard, --force-version)"
+            "they could overwrite a later record of their key; --send-overtaken sends them anyway (with a guard, --force-version)"
         }
         "other-group" => {
             "they are failures of another consumer group; if your consumer must get them, pass --reason other-group"
