@@ -353,4 +353,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_020_405,
     // Two deferred records whose keys waited for a job slot displaced each other from memory for ever.
     5_000_021_019,
+    // The simulated operator came ever more rarely, while a paused partition needed it for each stop.
+    5_000_022_251,
 ];

@@ -135,9 +135,15 @@ impl World {
             && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
         self.changes.needs_operator = needs_operator;
         self.changes.has_ended = !self.is_reset_pending() && (needs_operator || has_ended);
-        // Each check reads all logs, and a long schedule can take days.
-        let pause = self.now.saturating_sub(self.plan.faults_end) / 20;
-        self.after(pause.max(Duration::from_secs(1)), Step::CheckChange);
+        self.schedule_next_check(self.plan.faults_end);
+    }
+
+    /// Each check reads all logs, and a long schedule can take days, so the checks become rarer. But a paused
+    /// partition can need the operator for hundreds of stops in a row.
+    fn schedule_next_check(&mut self, last_change: Duration) {
+        let pause = self.now.saturating_sub(last_change) / 20;
+        let pause = pause.clamp(Duration::from_secs(1), Duration::from_secs(600));
+        self.after(pause, Step::CheckChange);
     }
 }
 

@@ -118,15 +118,13 @@ impl World {
             && !self.awaits_healthy_keys()
             && self.has_nothing_left()
             && !has_stops();
-        // Each step reads all logs, and a long schedule can take days.
         let last_change = self
             .changes
             .growing
             .leader
             .active_at
             .max(self.plan.faults_end);
-        let pause = self.now.saturating_sub(last_change) / 20;
-        self.after(pause.max(Duration::from_secs(1)), Step::CheckChange);
+        self.schedule_next_check(last_change);
     }
 
     fn awaits_healthy_keys(&self) -> bool {
