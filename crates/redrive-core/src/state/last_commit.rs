@@ -11,9 +11,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::record::Record;
 use crate::record::position::{
     Lane, Offset, Partition, Sequence, TopicName, TransactionId, WriterId,
 };
@@ -37,6 +39,8 @@ const BEFORE: &str = "before=";
 const SPACE: &str = "|";
 /// The first byte of the value of the state entry.
 const FORMAT: u8 = 1;
+/// An output topic can stamp its records with the broker's clock, which may be this far behind.
+const OUTPUT_CLOCK_SKEW: Duration = Duration::from_millis(100);
 
 /// The part of a transaction that belongs to one task. Text form: `17:1700000000000:11:1200:1350`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +68,21 @@ pub struct NamedRecords {
     pub scope: CommitScope,
     log: WriteLog,
     entry: Option<CommitEntry>,
+}
+
+/// The last record of a commit in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NamedRecord {
+    digest: Digest,
+    stamp: Stamp,
+}
+
+/// What is known of a record's timestamp. The copies of a retry have one digest, and after a clock
+/// has stepped back, an earlier copy can have the later timestamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stamp {
+    Exactly(Timestamp),
+    NotBefore(Timestamp),
 }
 
 /// The committed offset of each lane, with its metadata up to the write log.
@@ -151,16 +170,50 @@ impl NamedRecords {
         Some(Self { scope, log, entry })
     }
 
-    pub fn in_topic(&self, topic: &TopicName) -> BTreeMap<Partition, Digest> {
-        self.log.written_by_last_commit(topic)
+    pub fn in_output(&self, topic: &TopicName) -> BTreeMap<Partition, NamedRecord> {
+        let earliest = self.scope.at.minus(OUTPUT_CLOCK_SKEW);
+        self.in_topic(topic, Stamp::NotBefore(earliest))
+    }
+
+    /// For a tier, the replay topic or the DLQ.
+    pub fn in_own_topic(&self, topic: &TopicName) -> BTreeMap<Partition, NamedRecord> {
+        self.in_topic(topic, Stamp::Exactly(self.scope.at))
     }
 
     /// The write log leaves out some entries of the state topic, so the commit's own entry comes first.
-    pub fn in_state(&self, topic: &TopicName, task: Partition) -> BTreeMap<Partition, Digest> {
+    pub fn in_state(&self, topic: &TopicName, task: Partition) -> BTreeMap<Partition, NamedRecord> {
         let Some((key, value)) = self.entry.as_ref().map(CommitEntry::encode) else {
-            return self.in_topic(topic);
+            return self.in_own_topic(topic);
         };
-        BTreeMap::from([(task, Digest::of(Some(&key), Some(&value), None))])
+        let entry = NamedRecord {
+            digest: Digest::of(Some(&key), Some(&value), None),
+            // Its value names the transaction, so it is found even if the broker has stamped it.
+            stamp: Stamp::NotBefore(self.scope.at),
+        };
+        BTreeMap::from([(task, entry)])
+    }
+
+    fn in_topic(&self, topic: &TopicName, stamp: Stamp) -> BTreeMap<Partition, NamedRecord> {
+        let digests = self.log.written_by_last_commit(topic).into_iter();
+        digests
+            .map(|(partition, digest)| (partition, NamedRecord { digest, stamp }))
+            .collect()
+    }
+}
+
+impl NamedRecord {
+    /// The timestamp from which to search.
+    pub const fn earliest(&self) -> Timestamp {
+        let (Stamp::Exactly(at) | Stamp::NotBefore(at)) = self.stamp;
+        at
+    }
+
+    pub fn matches(&self, record: &Record) -> bool {
+        let has_stamp = match self.stamp {
+            Stamp::Exactly(at) => record.timestamp == at,
+            Stamp::NotBefore(at) => record.timestamp >= at,
+        };
+        has_stamp && Digest::of_record(record) == self.digest
     }
 }
 

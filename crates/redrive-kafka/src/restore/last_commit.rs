@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use crate::client::background::CancelFlag;
 use crate::client::error::OpsError;
@@ -13,18 +12,14 @@ use crate::transaction::markers::{Finding, MarkerReader, unreadable};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName, WriterId};
 use redrive_core::state::commit_mark::CommitMark;
-use redrive_core::state::last_commit::{CommitEntry, CommitScope, NamedRecords};
-use redrive_core::state::write_log::Digest;
+use redrive_core::state::last_commit::{CommitEntry, CommitScope, NamedRecord, NamedRecords};
 use redrive_core::text::count::counted;
-use redrive_core::time::Timestamp;
 use redrive_core::worker::event::TransactionId;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// How many offsets of a partition are searched, from the time of the commit on. A transaction has at
 /// most a tenth of that, and the rest is for other workers' records.
 const SEARCHED_OFFSETS: i64 = 100_000;
-/// An output topic can stamp its records with the broker's clock, which may be this far behind.
-const OUTPUT_CLOCK_SKEW: Duration = Duration::from_millis(100);
 
 /// A torn commit of one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +53,7 @@ pub struct LastCommitCheck {
 }
 
 /// How far each aborted record is known to have no committed copy. A blocked task checks repeatedly.
-type Searched = BTreeMap<(Place, Digest), Offset>;
+type Searched = BTreeMap<(Place, NamedRecord), Offset>;
 
 impl Tear {
     /// The tear of a task whose state partition ends with `entry`, if its offsets were aborted.
@@ -149,20 +144,9 @@ impl LastCommitCheck {
                 self.ending.clone(),
             )?),
         };
-        for (topic, skew) in written_topics(&self.pipeline) {
-            let mut digests = if *topic == self.pipeline.state.name {
-                named.in_state(topic, partition)
-            } else {
-                named.in_topic(topic)
-            };
-            digests.retain(|at, _| !committed.contains(&(topic.clone(), *at)));
-            let findings = match find(
-                reader,
-                topic,
-                &digests,
-                scope.at.minus(skew),
-                &mut self.searched,
-            ) {
+        for (topic, mut records) in by_topic(&named, &self.pipeline, partition) {
+            records.retain(|at, _| !committed.contains(&(topic.clone(), *at)));
+            let findings = match find(reader, topic, &records, &mut self.searched) {
                 Ok(findings) => findings,
                 Err(error) => {
                     unchecked.push(unreadable(&error).ok_or(error)?);
@@ -190,30 +174,37 @@ impl LastCommitCheck {
     }
 }
 
-/// The topics that a write log names, each with how much earlier than the commit its records may seem.
-fn written_topics(pipeline: &Pipeline) -> impl Iterator<Item = (&TopicName, Duration)> {
+/// The records that the commit of a task names in each topic of its pipeline.
+fn by_topic<'a>(
+    named: &'a NamedRecords,
+    pipeline: &'a Pipeline,
+    task: Partition,
+) -> impl Iterator<Item = (&'a TopicName, BTreeMap<Partition, NamedRecord>)> {
     let outputs = pipeline.policy.output_topics();
+    let outputs = outputs.map(|topic| (topic, named.in_output(topic)));
     let tiers = pipeline.tiers.iter().map(|tier| &tier.topic);
-    let own = tiers.chain([&pipeline.replay, &pipeline.dead_letter, &pipeline.state]);
-    let own = own.map(|topic| (&topic.name, Duration::ZERO));
-    outputs.map(|topic| (topic, OUTPUT_CLOCK_SKEW)).chain(own)
+    let own = tiers.chain([&pipeline.replay, &pipeline.dead_letter]);
+    let own = own.map(|topic| (&topic.name, named.in_own_topic(&topic.name)));
+    let state = &pipeline.state.name;
+    outputs
+        .chain(own)
+        .chain([(state, named.in_state(state, task))])
 }
 
 fn find(
     reader: &MarkerReader,
     topic: &TopicName,
-    digests: &BTreeMap<Partition, Digest>,
-    earliest: Timestamp,
+    named: &BTreeMap<Partition, NamedRecord>,
     searched: &mut Searched,
 ) -> Result<BTreeMap<Partition, Finding>, OpsError> {
-    if digests.is_empty() {
+    let Some(earliest) = named.values().map(NamedRecord::earliest).min() else {
         return Ok(BTreeMap::new());
-    }
+    };
     let logs = reader.committed();
     // The topic may have been deleted, or recreated with fewer partitions.
     let count = logs.partitions(topic)?.unwrap_or(0);
     let all = (0..).take(count).map(Partition);
-    let partitions: Vec<_> = all.filter(|at| digests.contains_key(at)).collect();
+    let partitions: Vec<_> = all.filter(|at| named.contains_key(at)).collect();
     let stable = logs.ranges_of(topic, &partitions)?;
     let since = logs.since(stable.clone(), |_| earliest)?;
     let first_offsets = |range: &OffsetRange| {
@@ -221,17 +212,17 @@ fn find(
         (range.partition, range.from..end)
     };
     let candidates = since.iter().map(first_offsets).collect();
-    let matches = |at, record: &Record| digests.get(&at) == Some(&Digest::of_record(record));
+    let matches = |at, record: &Record| named.get(&at).is_some_and(|one| one.matches(record));
     let mut findings = reader.find(&stable, &candidates, matches)?;
     // The previous owner may have repaired the tear any number of offsets later.
     for mut range in since {
         let at = range.partition;
-        let (Some(finding @ Finding::Aborted), Some(digest)) =
-            (findings.get_mut(&at), digests.get(&at))
+        let (Some(finding @ Finding::Aborted), Some(aborted)) =
+            (findings.get_mut(&at), named.get(&at))
         else {
             continue;
         };
-        let from = searched.entry(((topic.clone(), at), *digest));
+        let from = searched.entry(((topic.clone(), at), *aborted));
         let from = from.or_insert(range.from);
         range.from = range.from.max(*from);
         logs.read_until(&[range.clone()], |_, record| {

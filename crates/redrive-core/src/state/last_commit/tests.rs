@@ -2,6 +2,7 @@ use super::*;
 use crate::record::Record;
 use crate::record::position::TierIndex;
 use crate::state::finished::FinishedField;
+use crate::state::write_log::{Destination, LastWrite};
 
 const TIER: Lane = Lane::Tier(TierIndex(0));
 const EARLIER: Timestamp = Timestamp::from_millis(4_000);
@@ -84,6 +85,24 @@ fn the_previous_metadata_does_not_leak_into_the_mark() {
     let mut next = history();
     next.set_committed(Lane::Source, Offset(13), &metadata);
     assert_eq!(next.lanes[&Lane::Source], (Offset(13), text.to_owned()));
+}
+
+#[test]
+fn an_earlier_copy_does_not_pass_for_the_named_one_after_the_clock_has_stepped_back() {
+    let tier = TopicName::new("tier");
+    let copy = |at| record(0, at, "key", Some("value"));
+    let to = Destination::new(&tier, Partition(0));
+    let write = LastWrite::Own(to, Digest::of_record(&copy(AT)));
+    let mut log = WriteLog::EMPTY;
+    for at in [EARLIER, NOW, AT] {
+        log.add(CommitSummary::empty(at), &[write]);
+    }
+    let metadata = format!("1 {} {TOOK}{}", log.to_word().unwrap(), scope());
+
+    let named = NamedRecords::read(&metadata).unwrap().in_own_topic(&tier);
+
+    let matches = [EARLIER, NOW, AT].map(|at| named[&Partition(0)].matches(&copy(at)));
+    assert_eq!(matches, [false, false, true]);
 }
 
 #[test]

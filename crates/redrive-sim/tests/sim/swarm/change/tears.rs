@@ -14,7 +14,7 @@ use redrive_core::state::Setting;
 use redrive_core::state::last_commit::{
     CommitEntry, CommitHistory, CommitScope, LaneCommits, NamedRecords, Undo, UndoneEntries,
 };
-use redrive_core::state::write_log::{Digest, WriteLog};
+use redrive_core::state::write_log::WriteLog;
 use redrive_core::worker::event::{Transaction, TransactionId};
 use redrive_core::worker::histories::{Histories, TaskOffsets};
 use redrive_core::worker::tear::{Marker, Repair};
@@ -330,18 +330,16 @@ impl World {
             Topic::State,
         ];
         for topic in self.cluster.lanes().map(Topic::from).chain(others) {
-            let digests = if topic == Topic::State {
-                records.in_state(&name(topic), Partition(task))
-            } else {
-                records.in_topic(&name(topic))
+            let last_records = match topic {
+                Topic::State => records.in_state(&name(topic), Partition(task)),
+                Topic::Output | Topic::StaleOutput => records.in_output(&name(topic)),
+                _ => records.in_own_topic(&name(topic)),
             };
-            for (Partition(partition), digest) in digests {
+            for (Partition(partition), last) in last_records {
                 let log = self.cluster.log(TopicPartition { topic, partition });
-                let since = log
+                let named: Vec<_> = log
                     .data(0, log.end())
-                    .skip_while(|(_, stored)| stored.record.timestamp < scope.at);
-                let named: Vec<_> = since
-                    .filter(|(_, stored)| Digest::of_record(&stored.record) == digest)
+                    .filter(|(_, stored)| last.matches(&stored.record))
                     .collect();
                 if named.iter().any(|(offset, _)| *offset >= log.last_stable()) {
                     return Err(());
