@@ -246,6 +246,12 @@ impl Deferral {
         self.last_deferred_before(key, END).is_some()
     }
 
+    /// Whether a record of this key is deferred, and not admitted yet.
+    pub(crate) fn has_backlog(&self, key: &[u8]) -> bool {
+        self.last_deferred_before(key, END)
+            .is_some_and(|last| !self.is_admitted(last))
+    }
+
     pub(crate) fn count_of_key(&self, key: &[u8]) -> u64 {
         self.keys
             .count_from(KeyDigest::of(key), Section::Front.start())

@@ -169,13 +169,13 @@ impl Batches {
             let Some((task, first)) = first else {
                 return Readiness::NoWaitingRecord;
             };
-            queued += task.dispatch.queued.of(DESTINATION, share).len();
-            // Records behind their keys can only join a batch once this one has ended.
-            let has_backlog = || task.lanes.iter().any(|lane| lane.window.behind_key() > 0);
+            let queue = task.dispatch.queued.of(DESTINATION, share);
+            queued += queue.len();
             let gains_nothing = queued >= limits.max_records
                 || largest_batch(first, cx.policy) < limits.max_records
                 || task.wind_down.is_some()
-                || in_flight == 0 && (has_backlog() || cx.memory.is_exhausted());
+                || in_flight == 0
+                    && (has_backlog(task, queue, cx.policy) || cx.memory.is_exhausted());
             due_at = due_at.min(if gains_nothing {
                 now
             } else {
@@ -268,6 +268,15 @@ pub(super) fn requeue(
         None => queue::push(task, id, DESTINATION, End::Front)?,
     }
     Some(())
+}
+
+/// Whether records wait behind their keys. They can only join a batch once this one has ended.
+fn has_backlog(task: &Task, queue: &VecDeque<DeliveryId>, policy: &Policy) -> bool {
+    let mut keys = queue
+        .iter()
+        .filter_map(|id| policy.order.key_of(&task.waiting(*id)?.envelope));
+    task.lanes.iter().any(|lane| lane.window.behind_key() > 0)
+        || task.deferral.has_keys() && keys.any(|key| task.deferral.has_backlog(key))
 }
 
 /// The most records of a batch that this one may be part of. After an unknown outcome it is sent

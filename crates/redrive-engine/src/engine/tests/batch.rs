@@ -1,5 +1,7 @@
 //! Calls that carry several records.
 
+use super::deployment::Deployment;
+use super::tenants::task;
 use super::*;
 use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::limits::Rate;
@@ -237,6 +239,30 @@ fn a_batch_has_one_record_per_key_and_does_not_wait_for_those_behind_it() {
         assert_eq!(batches.iter().map(offsets).collect::<Vec<_>>(), [expected]);
         worker.end_batch(&batches[0], OutcomeScope::Record, |_| done());
     }
+}
+
+#[test]
+fn a_batch_does_not_wait_for_the_deferred_records_of_its_key() {
+    let mut policy = policy(&[5]);
+    policy.commit_order = CommitOrder::Key;
+    policy.out_of_order.queued = 10;
+    policy.deferral.long_queue = 2;
+    policy.batch = Some(BatchLimits {
+        max_wait: Duration::from_secs(10),
+        ..LIMITS
+    });
+    let mut deployment = Deployment::new(policy, 1);
+    deployment.takes = 100;
+    for _ in 0..100 {
+        deployment.append(P, Lane::Source, record(0, "hot"));
+    }
+    deployment.run(1_000);
+    assert!(task(&mut deployment.worker).deferral.count_of_key(b"hot") > 50);
+
+    // Only the last record waits for its batch.
+    deployment.run(25_000);
+
+    assert_eq!(deployment.to(Target::Output).len(), 100);
 }
 
 #[test]

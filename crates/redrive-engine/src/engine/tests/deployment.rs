@@ -10,6 +10,7 @@ use redrive_core::state::deferred::{LoadFrom, SourceId, StoredDeferrals};
 use redrive_core::state::finished::{FinishedField, FinishedOffsets};
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::{Keys, Setting, Withdrawn, has_unordered_retries, loss};
+use redrive_core::worker::batch::OutcomeScope;
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{FoundRecord, RestoredTask};
@@ -435,6 +436,17 @@ impl Deployment {
                 asks: false,
                 delivery,
             });
+        }
+        for batch in std::mem::take(&mut self.worker.batches) {
+            let outcome = |delivery: &Delivery| (delivery.id, (self.handler)(delivery).unwrap());
+            let result = BatchResult {
+                id: batch.id,
+                excluded: Vec::new(),
+                outcomes: batch.deliveries.iter().map(outcome).collect(),
+                scope: OutcomeScope::Record,
+            };
+            self.answers
+                .push_back((at + self.takes, Input::BatchEnded(result)));
         }
         for action in std::mem::take(&mut self.worker.others) {
             match action {
