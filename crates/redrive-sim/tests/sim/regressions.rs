@@ -355,4 +355,10 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     5_000_021_019,
     // The simulated operator came ever more rarely, while a paused partition needed it for each stop.
     5_000_022_251,
+    // After the clock had stepped back, an earlier copy of a retry hid that Kafka had aborted the last one.
+    5_000_023_189,
+    // Each deferred record of a hot key waited for a batch that no other record could join.
+    5_000_023_942,
+    // The checker mixed up two cases of a recreated topic that have one id.
+    5_000_017_739,
 ];

@@ -27,6 +27,8 @@ use super::{Checker, Ownership, State, broken};
 #[derive(Debug, Default)]
 pub(super) struct Cases {
     known: BTreeMap<CaseId, Case>,
+    /// The same by [`born_in`], for the records of a recreated topic that share a case id.
+    by_birth: BTreeMap<(CaseId, i64), Case>,
     /// The end offset of the replay lane when each case was last closed or being replayed. Copies
     /// before that offset may have seen the case in that state.
     taken_until: BTreeMap<CaseId, i64>,
@@ -400,9 +402,12 @@ impl Checker {
     /// Checks that a step is a valid transition from the previous one.
     fn take_step(&mut self, step: &Step, what: &str, replay_end: i64) -> Result<(), Breach> {
         let Step { id, case, .. } = step;
-        let before = self.cases.known.insert(id.clone(), case.clone());
         let roots = self.cases.roots.get(&id.origin.to_string());
         let is_shared = roots.is_some_and(|roots| roots.len() > 1);
+        let of_id = self.cases.known.insert(id.clone(), case.clone());
+        let birth = (id.clone(), born_in(case));
+        let of_record = self.cases.by_birth.insert(birth, case.clone());
+        let before = if is_shared { of_record } else { of_id };
         let before =
             before.filter(|_| !Exemption::SharedOrigin.covers(is_shared && what == "dead-letter"));
         let is_continued =
@@ -431,7 +436,7 @@ impl Checker {
                 }
                 _ => false,
             };
-            let facts = |case: &Case| (case.born.as_millis().max(0) / 1_000, case.by_reference);
+            let facts = |case: &Case| (born_in(case), case.by_reference);
             allowed && case.version == before.version + 1 && facts(case) == facts(before)
         });
         if !follows {
@@ -448,6 +453,11 @@ impl Checker {
             .extend((what == "reopen").then(|| id.clone()));
         Ok(())
     }
+}
+
+/// The timestamp of a case's record, in the whole seconds that workers store.
+fn born_in(case: &Case) -> i64 {
+    case.born.as_millis().max(0) / 1_000
 }
 
 fn is_free(case: &Case) -> bool {
