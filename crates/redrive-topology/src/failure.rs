@@ -11,6 +11,7 @@ use crate::request_header::check_token;
 use crate::retry::{self, Retry};
 use crate::section::{Field, Section};
 use crate::shape::{Shape, TableKeys};
+use redrive_core::failure::classify::REPLAY_REASONS;
 use redrive_core::failure::outcome::AFTER_SUCCESS;
 use redrive_core::failure::rule::{Condition, Rule, Stage};
 use redrive_core::record::class::{Class, Reason, ReasonName};
@@ -181,7 +182,11 @@ fn tiers(field: &Field<'_>, pipeline: &Section<'_>, retry: &Retry) -> ParseResul
 pub(crate) fn reason(field: &Field<'_>) -> ParseResult<ReasonName> {
     let resolved = field.resolved()?;
     match resolved.text.parse() {
-        Ok(Reason::Named(name)) if !AFTER_SUCCESS.contains(&name) => Ok(name),
+        Ok(ref reason @ Reason::Named(ref name))
+            if !AFTER_SUCCESS.contains(name) && !REPLAY_REASONS.contains(reason) =>
+        {
+            Ok(name.clone())
+        }
         Ok(_) => {
             let message = format!("reason {resolved} is reserved by redrive");
             Err(field.parser.report(Code::BadReason, &resolved.at, message))

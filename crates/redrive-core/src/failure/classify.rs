@@ -2,9 +2,21 @@
 
 use std::time::Duration;
 
+use crate::admission::OVERTAKEN;
 use crate::failure::outcome::{Cause, Failure};
 use crate::failure::rule::{Rule, Stage};
-use crate::record::class::{Class, Reason, ReasonName, Verdict};
+use crate::record::class::{Class, RETRY_LOST, Reason, ReasonName, Verdict};
+use crate::worker::consumer::{OLD_ORIGIN, OTHER_GROUP};
+
+/// The named reasons that change how a dead letter is replayed. Only redrive may give them.
+pub const REPLAY_REASONS: [Reason; 4] = [
+    OVERTAKEN,
+    OLD_ORIGIN,
+    OTHER_GROUP,
+    Reason::Named(RETRY_LOST),
+];
+/// Replaces one of [`REPLAY_REASONS`] in a failure that has no status.
+const RESERVED: Reason = Reason::Named(ReasonName::from_static("reserved-reason"));
 
 /// A classified failure: the input to retry routing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +101,7 @@ fn built_in(failure: &Failure) -> Verdict {
     match &failure.cause {
         Cause::Named { class, reason } => Verdict {
             class: *class,
-            reason: Reason::Named(reason.clone()),
+            reason: handler_reason(reason).unwrap_or(RESERVED),
         },
         Cause::NotSent | Cause::NoToken | Cause::NoSchema | Cause::Unsettled => Verdict {
             class: Class::Transient,
@@ -134,7 +146,13 @@ fn class_of_status(status: u16, retry_after: Option<Duration>) -> Class {
 fn reason_of_status(status: u16, named: Option<&ReasonName>) -> Reason {
     // An endpoint must not be able to claim a built-in reason such as `exhausted` or `lethal`.
     let named = named.filter(|name| matches!(name.as_str().parse(), Ok(Reason::Named(_))));
-    named.map_or(Reason::Http(status), |name| Reason::Named(name.clone()))
+    named
+        .and_then(handler_reason)
+        .unwrap_or(Reason::Http(status))
+}
+
+fn handler_reason(name: &ReasonName) -> Option<Reason> {
+    Some(Reason::Named(name.clone())).filter(|reason| !REPLAY_REASONS.contains(reason))
 }
 
 #[cfg(test)]
@@ -163,6 +181,24 @@ mod tests {
                 "status {status}"
             );
         }
+    }
+
+    #[test]
+    fn a_handler_cannot_give_a_reason_that_changes_the_replay_of_its_dead_letter() {
+        let reasons = |name: &str| {
+            let reason: ReasonName = name.parse().unwrap();
+            let mut http = Cause::status(422);
+            if let Cause::Status { reason: given, .. } = &mut http {
+                *given = Some(reason.clone());
+            }
+            let class = Class::Permanent;
+            [http, Cause::Named { class, reason }]
+                .map(|cause| built_in(&Failure::new(cause, "")).reason.to_string())
+        };
+        for name in ["overtaken", "failover", "other-group", "retry-lost"] {
+            assert_eq!(reasons(name), ["http-422", "reserved-reason"]);
+        }
+        assert_eq!(reasons("declined"), ["declined", "declined"]);
     }
 
     #[test]
