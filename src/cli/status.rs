@@ -76,9 +76,11 @@ fn lines(lag: &PipelineLag, file: FileFlag<'_>) -> Vec<String> {
         );
     }
     let trial = ": one record at a time, to find a poison pill that crashes the process";
+    let uncounted = ": held records and stopped keys are not counted yet";
+    let moving = ": the source has gained partitions, and keys are moving to their new tasks";
     for (label, tasks, note) in [
-        ("restoring", &lag.restoring, ""),
-        ("growing", &lag.growing, ""),
+        ("restoring", &lag.restoring, uncounted),
+        ("growing", &lag.growing, moving),
         ("isolating", &lag.on_trial, trial),
     ] {
         if !tasks.is_empty() {

@@ -164,6 +164,8 @@ pub struct Evidence {
     pub(super) unknown: Option<String>,
     /// Whether the backlog has grown for five minutes.
     pub(super) has_grown: bool,
+    /// The tasks that wait for the next round of a growth of the source.
+    pub(super) awaiting_round: Vec<i32>,
     /// Whether some task is known not to be working, so that growth is expected.
     pub(super) is_halted: bool,
     /// Whether retention can ever delete a part of the backlog.

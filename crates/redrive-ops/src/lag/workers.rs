@@ -16,6 +16,7 @@ use crate::lag::wait_reasons::{self, WaitReasons};
 use crate::lag::{cases, stale};
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::commit_mark::ResumeState;
+use redrive_core::state::repartition::Growth;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::OffsetSnapshot;
 use redrive_kafka::consumer::reader::LaneId;
@@ -153,6 +154,12 @@ impl<'a> LiveWorkers<'a> {
             .owners
             .keys()
             .find_map(|task| owned(task)?.blocking_topic.clone());
+        evidence.awaiting_round = those(|news| news.growing);
+        // Between two rounds a task runs, and only its mark shows the growth.
+        let marks = reading.marks.iter();
+        let unsettled = marks.filter(|(_, mark)| mark.growth != Growth::Settled);
+        let mut growing = BTreeSet::from_iter(unsettled.map(|(task, _)| task.0));
+        growing.extend(&evidence.awaiting_round);
         PipelineLag {
             evidence,
             rate_per_second: calls.as_ref().map(rate),
@@ -175,7 +182,7 @@ impl<'a> LiveWorkers<'a> {
             blocked: self.blocked(pipeline, reading),
             cases: cases::of(self, pipeline, reading, now),
             restoring: those(|news| news.restoring && !news.growing),
-            growing: those(|news| news.growing),
+            growing: growing.into_iter().collect(),
             on_trial: those(|news| news.on_trial),
             workers: self.workers.iter().map(worker).collect(),
             together: calls,

@@ -46,10 +46,10 @@ fn stalled(lag: &PipelineLag) -> Option<Problem> {
     let (seconds, place) = worst_of(lane_partitions(lag), |place| {
         stood(place, STALLED + lag.evidence.long_call)
     })?;
-    let cause = if !lag.growing.is_empty() {
+    let cause = if !lag.evidence.awaiting_round.is_empty() {
         format!(
             "waiting for the growth of the source: {}; see the log of the worker that owns task 0",
-            named(&lag.growing)
+            named(&lag.evidence.awaiting_round)
         )
     } else if lag.restoring.is_empty() {
         "a call hangs, or transactions fail".to_owned()

@@ -22,6 +22,7 @@ use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::{BackloggedTopics, DeferredSummary};
 use redrive_core::state::finished::FinishedField;
 use redrive_core::state::loss::Lost;
+use redrive_core::state::repartition::Growth;
 use redrive_core::state::tier_counts::{TierCount, TierCounts, TierPosition};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::admin::offsets::{OffsetSnapshot, Offsets, Peek, Retention};
@@ -328,6 +329,7 @@ impl World {
                 ["trip", why] => (self.worker.open, self.worker.breaker) = (true, why.to_owned()),
                 ["restore"] => self.task("0").restoring = true,
                 ["growing"] => self.task("0").growing = true,
+                ["keys-move"] => self.mark.growth = Growth::Moving,
                 ["revoke"] => drop(self.worker.tasks.remove(&1)),
                 ["go-on"] => {
                     self.worker = Heartbeat {
