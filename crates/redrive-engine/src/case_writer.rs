@@ -190,7 +190,8 @@ impl CaseWriter<'_> {
             let notes = [
                 (is_first && replay.errand == Some(ReplayKind::Edit))
                     .then(|| format!("{EDIT_NOTE} `{copy}`")),
-                (is_first && replay.is_forced).then(|| "forced past the guard".to_owned()),
+                (is_first && replay.is_forced)
+                    .then(|| "sent regardless of later records of its key".to_owned()),
                 (!detail.is_empty()).then(|| detail.clone()),
             ];
             let notes: Vec<String> = notes.into_iter().flatten().collect();

@@ -15,7 +15,7 @@ use crate::cli::output::{enclosed, failure_if, prefixed};
 use crate::cli::table::{self, row};
 use redrive_core::record::replay::ReplayId;
 use redrive_ops::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
-use redrive_ops::dlq::replay::left_out::describe_skip_reason;
+use redrive_ops::dlq::replay::left_out::{OVERTAKEN, describe_skip_reason};
 use redrive_ops::error::DlqError;
 
 #[derive(Debug, Subcommand)]
@@ -227,7 +227,8 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
         fields.add("not sent", format!("{unsent}, in {}", job.left.join(" ")));
     }
     fields.add_each("outcome", job.summary());
-    for (why, count) in &job.left_out {
+    // The outcome already counts the overtaken records.
+    for (why, count) in job.left_out.iter().filter(|(why, _)| *why != OVERTAKEN) {
         fields.add("left out", left_out(why, count));
     }
     fields.add_each("problem", &job.troubles);

@@ -16,7 +16,7 @@ pub(super) const MAX_REPLAYS: &str = "max-replays";
 /// The key is in another task than the case.
 pub(super) const MOVED: &str = "moved";
 pub(super) const NOT_READ_YET: &str = "not-read-yet";
-pub(super) const OVERTAKEN: &str = "overtaken";
+pub const OVERTAKEN: &str = "overtaken";
 /// The replay topic rejected the record.
 pub(super) const REFUSED: &str = "refused";
 pub(super) const UNORDERED: &str = "unordered";
