@@ -53,12 +53,11 @@ impl Recipients {
         mut request: HttpRequest,
         template: &RequestTemplate,
     ) -> HttpRequest {
+        let is_credential =
+            |name: &&HeaderName| self.headers.contains(name) || template.forwards_secret(name);
         let sent = request.headers().keys();
-        let forwarded: Vec<_> = sent
-            .filter(|name| template.forwards_secret(name))
-            .cloned()
-            .collect();
-        for name in self.headers.iter().chain(&forwarded) {
+        let credentials: Vec<_> = sent.filter(is_credential).cloned().collect();
+        for name in credentials {
             request.headers_mut().remove(name);
         }
         request

@@ -29,7 +29,7 @@ impl Sharing {
         let keys = [
             ("`token`", handler.token.is_some()),
             ("`oauth2`", handler.login.oauth2.is_some()),
-            ("headers", handler.credential_headers().next().is_some()),
+            ("headers", handler.may_send_credential_header()),
             ("client certificate", handler.login.certificate.is_some()),
             ("signatures", !handler.signing_secrets.is_empty()),
         ];

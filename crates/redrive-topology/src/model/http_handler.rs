@@ -102,8 +102,7 @@ impl HttpHandler {
     }
 
     /// The names of the request headers that may be credentials. A secret header can have any name, so
-    /// these are all of `headers` that do not describe the body or the client. Any pattern in
-    /// `forward-headers` can select a secret name, so it is listed too.
+    /// these are all of `headers` that do not describe the body or the client.
     pub fn credential_headers(&self) -> impl Iterator<Item = &str> {
         let is_descriptive = |name: &str| {
             let name = name.to_ascii_lowercase();
@@ -116,7 +115,14 @@ impl HttpHandler {
         let forwarded = self.forward_headers.iter().map(HeaderName::as_str);
         named
             .filter(move |name| !is_descriptive(name))
-            .chain(forwarded.filter(|name| holds_secret(name) || name.ends_with('*')))
+            .chain(forwarded.filter(|name| holds_secret(name)))
+    }
+
+    /// Whether a request can have a header with a credential. Any pattern in `forward-headers` can
+    /// select a secret name.
+    pub fn may_send_credential_header(&self) -> bool {
+        let mut forwarded = self.forward_headers.iter().map(HeaderName::as_str);
+        self.credential_headers().next().is_some() || forwarded.any(|name| name.ends_with('*'))
     }
 
     /// The URLs of the handler, its routes and `verify`.
