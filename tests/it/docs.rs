@@ -6,7 +6,7 @@ mod markdown;
 mod vocabulary;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::project::files;
 
@@ -18,6 +18,21 @@ fn project() -> &'static Path {
 
 fn is_markdown(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "md")
+}
+
+/// The Markdown pages that are one of `paths`, or below one.
+fn pages(root: &Path, paths: &[&str]) -> Vec<(PathBuf, markdown::Page)> {
+    let is_page =
+        |file: &PathBuf| is_markdown(file) && paths.iter().any(|path| file.starts_with(path));
+    let parsed = |file| {
+        let text = fs::read_to_string(root.join(&file)).unwrap();
+        (file, markdown::Page::parse(&text))
+    };
+    files(root)
+        .into_iter()
+        .filter(is_page)
+        .map(parsed)
+        .collect()
 }
 
 /// Creates a project with the given files, for tests of the checks themselves.

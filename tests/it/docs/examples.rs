@@ -4,15 +4,13 @@
 //! completed with the required keys.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 
 use redrive_topology::environment::{Environment, Unreadable};
 use redrive_topology::model::Topology;
 use toml::{Table, Value, toml};
 
-use super::markdown::Page;
-use super::{assert_none, files, is_markdown, project, project_with};
+use super::{assert_none, pages, project, project_with};
 use crate::schema::violations;
 
 const PAGES: [&str; 4] = ["README.md", "CONTRIBUTING.md", "docs", "helm/README.md"];
@@ -127,12 +125,9 @@ fn block_problems(block: &str) -> Vec<String> {
 
 fn problems(root: &Path) -> Vec<String> {
     let mut problems = Vec::new();
-    for page in files(root) {
-        if !is_markdown(&page) || !PAGES.iter().any(|path| page.starts_with(path)) {
-            continue;
-        }
-        for block in Page::parse(&fs::read_to_string(root.join(&page)).unwrap()).toml_blocks {
-            let located = |problem| format!("{}:{}: {problem}", page.display(), block.line);
+    for (path, page) in pages(root, &PAGES) {
+        for block in page.toml_blocks {
+            let located = |problem| format!("{}:{}: {problem}", path.display(), block.line);
             problems.extend(block_problems(&block.text).into_iter().map(located));
         }
     }

@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::markdown::Page;
-use super::{assert_none, files, is_markdown, project, project_with};
+use super::{assert_none, pages, project, project_with};
 
 const MAX_TERMS: usize = 20;
 /// These are names of fields and metrics, so they may appear as code.
@@ -13,16 +12,13 @@ const PAGES: [&str; 3] = ["README.md", "docs", "helm/README.md"];
 
 fn engine_terms(root: &Path) -> Vec<String> {
     let mut problems = Vec::new();
-    for page in files(root) {
-        if !is_markdown(&page) || !PAGES.iter().any(|path| page.starts_with(path)) {
-            continue;
-        }
-        for prose in Page::parse(&fs::read_to_string(root.join(&page)).unwrap()).prose {
+    for (path, page) in pages(root, &PAGES) {
+        for prose in page.prose {
             let text = prose.text.to_lowercase();
             for word in text.split(|c: char| !c.is_alphanumeric() && c != '-') {
                 let singular = word.strip_suffix('s').unwrap_or(word);
                 if ENGINE_TERMS.contains(&word) || ENGINE_TERMS.contains(&singular) {
-                    problems.push(format!("{}:{}: {word}", page.display(), prose.line));
+                    problems.push(format!("{}:{}: {word}", path.display(), prose.line));
                 }
             }
         }
