@@ -230,8 +230,9 @@ impl WriteLog {
 
     /// Adds a commit.
     pub fn add(&mut self, commit: CommitSummary, writes: &[LastWrite]) {
-        // After a clock has stepped back, an earlier copy of a record must not pass for this write.
-        let at = if commit.at < self.at && !writes.is_empty() {
+        // After a clock has stepped back, an earlier copy of a record must not pass for this write,
+        // nor a write of the previous commit for one of this commit.
+        let at = if commit.at < self.at {
             self.at.plus(MILLISECOND)
         } else {
             self.at.max(commit.at)

@@ -187,6 +187,17 @@ proptest! {
 }
 
 #[test]
+fn a_commit_without_writes_names_none_after_the_clock_has_stepped_back() {
+    let mut log = WriteLog::EMPTY;
+    let write = LastWrite::Own(destination(0), digest(0));
+    log.add(CommitSummary::empty(time(10)), &[write]);
+    let named = |log: &WriteLog| log.written_by_last_commit(&TopicName::new("out")).len();
+    assert_eq!(named(&log), 1);
+    log.add(CommitSummary::empty(time(8)), &[]);
+    assert_eq!(named(&log), 0);
+}
+
+#[test]
 fn an_earlier_copy_does_not_pass_for_a_write_after_the_clock_has_stepped_back() {
     let mut log = WriteLog::EMPTY;
     for at in [time(10), time(8)] {
