@@ -15,7 +15,6 @@ pub const REPLAY_REASONS: [Reason; 4] = [
     OTHER_GROUP,
     Reason::Named(RETRY_LOST),
 ];
-/// Replaces one of [`REPLAY_REASONS`] in a failure that has no status.
 const RESERVED: Reason = Reason::Named(ReasonName::from_static("reserved-reason"));
 
 /// A classified failure: the input to retry routing.
@@ -65,6 +64,15 @@ pub fn classify_undecodable(rules: &[Rule], reason: Reason) -> Classified {
     )
 }
 
+/// The reason to store for one that a Rust handler or another system has given.
+pub fn unreserved(reason: Reason) -> Reason {
+    if REPLAY_REASONS.contains(&reason) {
+        RESERVED
+    } else {
+        reason
+    }
+}
+
 fn by_rules(
     rules: &[Rule],
     stage: Stage,
@@ -101,7 +109,7 @@ fn built_in(failure: &Failure) -> Verdict {
     match &failure.cause {
         Cause::Named { class, reason } => Verdict {
             class: *class,
-            reason: handler_reason(reason).unwrap_or(RESERVED),
+            reason: unreserved(Reason::Named(reason.clone())),
         },
         Cause::NotSent | Cause::NoToken | Cause::NoSchema | Cause::Unsettled => Verdict {
             class: Class::Transient,
@@ -145,14 +153,10 @@ fn class_of_status(status: u16, retry_after: Option<Duration>) -> Class {
 
 fn reason_of_status(status: u16, named: Option<&ReasonName>) -> Reason {
     // An endpoint must not be able to claim a built-in reason such as `exhausted` or `lethal`.
-    let named = named.filter(|name| matches!(name.as_str().parse(), Ok(Reason::Named(_))));
-    named
-        .and_then(handler_reason)
-        .unwrap_or(Reason::Http(status))
-}
-
-fn handler_reason(name: &ReasonName) -> Option<Reason> {
-    Some(Reason::Named(name.clone())).filter(|reason| !REPLAY_REASONS.contains(reason))
+    match named.and_then(|name| name.as_str().parse().ok()) {
+        Some(reason @ Reason::Named(_)) if !REPLAY_REASONS.contains(&reason) => reason,
+        Some(_) | None => Reason::Http(status),
+    }
 }
 
 #[cfg(test)]

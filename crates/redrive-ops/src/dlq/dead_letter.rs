@@ -5,6 +5,7 @@ use std::str::FromStr;
 use crate::dlq::tails::Overtaken;
 use crate::record::{header, origin_of, parsed, text};
 use redrive_core::admission::OVERTAKEN;
+use redrive_core::failure::classify::unreserved;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, State, case_of};
 use redrive_core::record::class::Reason;
@@ -120,7 +121,7 @@ impl DeadLetter {
         ));
         all.extend([
             header(name::CLASS, metadata.class),
-            header(name::REASON, metadata.reason),
+            header(name::REASON, unreserved(metadata.reason)),
             header(name::DETAIL, metadata.detail),
         ]);
         all.extend(
@@ -302,4 +303,30 @@ pub(crate) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
         header(name::ORIGIN_OFFSET, origin.offset),
         header(name::ORIGIN_TIMESTAMP, born),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exception_of_another_system_cannot_give_a_reserved_reason() {
+        let reason = |class: &str| {
+            let exception = HeaderName::from_static("kafka_dlt-exception-fqcn");
+            let record = Record {
+                offset: Offset(0),
+                timestamp: Timestamp::from_millis(0),
+                key: None,
+                value: None,
+                headers: vec![header(exception, class)],
+                unnamed_headers: 0,
+                decoded: None,
+            };
+            let topic = TopicName::new("orders-dlt");
+            let letter = DeadLetter::foreign(&topic, Partition(0), record, None);
+            letter.reason().to_owned()
+        };
+        assert_eq!(reason("shop.Declined"), "declined");
+        assert_eq!(reason("shop.Overtaken"), "reserved-reason");
+    }
 }
