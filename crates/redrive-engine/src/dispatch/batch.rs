@@ -42,6 +42,10 @@ pub(super) const DESTINATION: DestinationId = DestinationId(0);
 /// The longest `Retry-After` for which the halves of a batch keep their keys and wait in memory.
 const MAX_SPLIT_WAIT: Duration = Duration::from_secs(10);
 
+/// How many queued records are checked for deferred ones of their keys. A batch that is already
+/// larger is worth its wait.
+const CHECKED_FOR_BACKLOG: usize = 64;
+
 /// The batches of a worker.
 #[derive(Debug)]
 pub(super) struct Batches {
@@ -171,7 +175,8 @@ impl Batches {
             };
             let queue = task.dispatch.queued.of(DESTINATION, share);
             queued += queue.len();
-            let gains_nothing = queued >= limits.max_records
+            let gains_nothing = due_at <= now
+                || queued >= limits.max_records
                 || largest_batch(first, cx.policy) < limits.max_records
                 || task.wind_down.is_some()
                 || in_flight == 0
@@ -274,6 +279,7 @@ pub(super) fn requeue(
 fn has_backlog(task: &Task, queue: &VecDeque<DeliveryId>, policy: &Policy) -> bool {
     let mut keys = queue
         .iter()
+        .take(CHECKED_FOR_BACKLOG)
         .filter_map(|id| policy.order.key_of(&task.waiting(*id)?.envelope));
     task.lanes.iter().any(|lane| lane.window.behind_key() > 0)
         || task.deferral.has_keys() && keys.any(|key| task.deferral.has_backlog(key))
