@@ -75,17 +75,8 @@ fn lines(lag: &PipelineLag, file: FileFlag<'_>) -> Vec<String> {
             format!("{}: {}", named(&blocked.tasks), blocked.why),
         );
     }
-    let trial = ": one record at a time, to find a poison pill that crashes the process";
-    let uncounted = ": held records and stopped keys are not counted yet";
-    let moving = ": the source has gained partitions, and keys are moving to their new tasks";
-    for (label, tasks, note) in [
-        ("restoring", &lag.restoring, uncounted),
-        ("growing", &lag.growing, moving),
-        ("isolating", &lag.on_trial, trial),
-    ] {
-        if !tasks.is_empty() {
-            line(label, named(tasks) + note);
-        }
+    for (label, text) in task_phases(lag) {
+        line(label, text);
     }
     for worker in &lag.workers {
         let open = if worker.open { "open: " } else { "" };
@@ -120,6 +111,21 @@ fn lines(lag: &PipelineLag, file: FileFlag<'_>) -> Vec<String> {
         line("total", used(calls));
     }
     lines
+}
+
+/// A label and a text for each phase that some tasks are passing through.
+fn task_phases(lag: &PipelineLag) -> impl Iterator<Item = (&'static str, String)> {
+    let uncounted = "held records and stopped keys are not counted yet";
+    let moving = "keys still have to move to their new tasks, so stopped keys may be missing here";
+    let trial = "one record at a time, to find a poison pill that crashes the process";
+    [
+        ("restoring", &lag.restoring, uncounted),
+        ("growing", &lag.growing, moving),
+        ("isolating", &lag.on_trial, trial),
+    ]
+    .into_iter()
+    .filter(|(_, tasks, _)| !tasks.is_empty())
+    .map(|(label, tasks, note)| (label, format!("{}: {note}", named(tasks))))
 }
 
 fn dropped(StaleDrops { count, age_seconds }: StaleDrops, one: &str, many: &str) -> String {

@@ -1,5 +1,6 @@
 //! The short form of `redrive status`: each pipeline's state and waiting records.
 
+use super::{labelled, task_phases};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::{report, stops, table};
 use crate::cli::tenants;
@@ -25,7 +26,8 @@ pub(super) fn pipelines(all: &[PipelineLag], file: FileFlag<'_>) -> Vec<String> 
         let below = stops::lines(lag, file)
             .into_iter()
             .chain(tenants::totals(lag))
-            .chain(table::waits(lag));
+            .chain(table::waits(lag))
+            .chain(task_phases(lag).map(|(label, text)| labelled(label, &text)));
         lines.extend(below.map(|line| format!("  {line}")));
     }
     lines
@@ -47,6 +49,16 @@ mod tests {
             panic!()
         };
         assert!(line.starts_with("orders  ") && line.ends_with("; 10.0 calls/s; 2.0% fail"));
+    }
+
+    #[test]
+    fn a_growth_has_a_line_whatever_the_state() {
+        let lag = PipelineLag {
+            growing: vec![0, 1, 2],
+            ..PipelineLag::default()
+        };
+        let lines = pipelines(&[lag], FileFlag::default());
+        assert!(lines[1].starts_with("  growing    tasks 0-2: keys still have to move"));
     }
 
     #[test]

@@ -160,6 +160,8 @@ impl<'a> LiveWorkers<'a> {
         let unsettled = marks.filter(|(_, mark)| mark.growth != Growth::Settled);
         let mut growing = BTreeSet::from_iter(unsettled.map(|(task, _)| task.0));
         growing.extend(&evidence.awaiting_round);
+        let mut restoring: Vec<i32> = those(|news| news.restoring);
+        restoring.retain(|task| !growing.contains(task));
         PipelineLag {
             evidence,
             rate_per_second: calls.as_ref().map(rate),
@@ -181,7 +183,7 @@ impl<'a> LiveWorkers<'a> {
             paused: self.paused(reading),
             blocked: self.blocked(pipeline, reading),
             cases: cases::of(self, pipeline, reading, now),
-            restoring: those(|news| news.restoring && !news.growing),
+            restoring,
             growing: growing.into_iter().collect(),
             on_trial: those(|news| news.on_trial),
             workers: self.workers.iter().map(worker).collect(),
