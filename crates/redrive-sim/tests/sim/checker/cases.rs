@@ -63,6 +63,12 @@ impl Cases {
         }
     }
 
+    /// Whether two records can have a case with this id.
+    pub(super) fn is_shared(&self, id: &CaseId) -> bool {
+        let roots = self.roots.get(&id.origin.to_string());
+        roots.is_some_and(|roots| roots.len() > 1)
+    }
+
     /// Whether another record with the origin of a dead letter has one, as after a source topic was
     /// recreated. Those records may share their case numbers.
     pub(super) fn shares_origin(&self, headers: &[Header]) -> bool {
@@ -73,6 +79,17 @@ impl Cases {
 
 /// A case step: the case, the action, the resulting state and the resulting owner.
 type CaseStepSummary = (CaseId, String, case::State, Option<String>);
+
+/// Whether a transaction changes a case in this task.
+pub(super) fn has_step(cluster: &Cluster, serial: TxnNumber, task: i32, id: &CaseId) -> bool {
+    let written = cluster.written(serial, Topic::Cases);
+    written
+        .filter(|(place, ..)| place.partition == task)
+        .filter_map(|(.., stored)| {
+            Step::read(stored.record.key.as_ref()?, stored.record.value.as_ref())
+        })
+        .any(|step| step.id == *id)
+}
 
 /// Whether a record of the cases topic is a step or a receipt.
 pub(super) fn is_case_record(stored: &Stored) -> bool {
@@ -402,8 +419,7 @@ impl Checker {
     /// Checks that a step is a valid transition from the previous one.
     fn take_step(&mut self, step: &Step, what: &str, replay_end: i64) -> Result<(), Breach> {
         let Step { id, case, .. } = step;
-        let roots = self.cases.roots.get(&id.origin.to_string());
-        let is_shared = roots.is_some_and(|roots| roots.len() > 1);
+        let is_shared = self.cases.is_shared(id);
         let of_id = self.cases.known.insert(id.clone(), case.clone());
         let birth = (id.clone(), born_in(case));
         let of_record = self.cases.by_birth.insert(birth, case.clone());

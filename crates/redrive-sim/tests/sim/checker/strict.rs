@@ -15,6 +15,7 @@ use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::versions::order_key;
+use super::cases::has_step;
 use super::versions::TaskKey;
 use super::withdrawn::is_cancelled;
 use super::{Checker, Ownership, State, broken};
@@ -146,9 +147,12 @@ impl Checker {
             }
         }
         for (key, (case, root)) in std::mem::take(&mut self.strict.stops) {
-            if self
+            let is_finished = self
                 .case(&case)
-                .is_some_and(|case| case.state.is_finished())
+                .is_some_and(|case| case.state.is_finished());
+            // The end of a case with the same id in another task releases nothing here.
+            if is_finished
+                && (!self.cases.is_shared(&case) || has_step(cluster, serial, key.0, &case))
             {
                 self.strict.finished.insert(root);
             } else {
