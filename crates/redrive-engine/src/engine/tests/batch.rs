@@ -252,6 +252,8 @@ fn a_batch_does_not_wait_for_the_deferred_records_of_its_key() {
         ..LIMITS
     });
     let mut deployment = Deployment::new(policy, 1);
+    deployment.has_state_topic = true;
+    deployment.restart();
     deployment.takes = 100;
     for _ in 0..100 {
         deployment.append(P, Lane::Source, record(0, "hot"));
