@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::config::policy::{OrderMode, Policy};
 use crate::operator::case::CaseFloor;
-use crate::record::class::{Reason, ReasonName};
+use crate::record::class::{OVERTAKEN, Reason};
 use crate::record::envelope::Envelope;
 use crate::record::headers::held_fate::HeldFate;
 use crate::record::headers::{input, job, place};
@@ -27,9 +27,6 @@ pub mod contiguous;
 mod intake;
 mod latest;
 mod tombstone;
-
-/// The reason of a source record that is older than a finished record of its key in another partition.
-pub const OVERTAKEN: Reason = Reason::Named(ReasonName::from_static("overtaken"));
 
 /// What happens to a record that has its key.
 #[derive(Clone, Debug, PartialEq, Eq)]

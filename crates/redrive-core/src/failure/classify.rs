@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::admission::OVERTAKEN;
 use crate::failure::outcome::{Cause, Failure};
 use crate::failure::rule::{Rule, Stage};
-use crate::record::class::{Class, RETRY_LOST, Reason, ReasonName, Verdict};
-use crate::worker::consumer::{OLD_ORIGIN, OTHER_GROUP};
+use crate::record::class::{
+    Class, OLD_ORIGIN, OTHER_GROUP, OVERTAKEN, RETRY_LOST, Reason, ReasonName, Verdict,
+};
 
 /// The named reasons that change how a dead letter is replayed. Only redrive may give them.
 pub const REPLAY_REASONS: [Reason; 4] = [

@@ -161,6 +161,12 @@ enum ReasonNameRepr {
 
 /// The reason of the dead letter that replaces a lost retry under `guard = "strict"`.
 pub const RETRY_LOST: ReasonName = ReasonName::from_static("retry-lost");
+/// The reason of a source record that is older than a finished record of its key in another partition.
+pub const OVERTAKEN: Reason = Reason::Named(ReasonName::from_static("overtaken"));
+/// The failure is of another consumer group, and is skipped.
+pub const OTHER_GROUP: Reason = Reason::Named(ReasonName::from_static("other-group"));
+/// The failure lacks its record, and names an offset of the cluster before a failover.
+pub const OLD_ORIGIN: Reason = Reason::Named(ReasonName::from_static("failover"));
 
 impl ReasonName {
     /// The maximum length in bytes. It bounds what a failure adds to the headers.

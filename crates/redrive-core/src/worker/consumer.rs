@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 
 use crate::config::policy::Policy;
 use crate::failure::foreign::{ForeignSystem, plain};
-use crate::record::class::{Class, Reason, ReasonName};
+use crate::record::class::{Class, OLD_ORIGIN, OTHER_GROUP, Reason, ReasonName};
 use crate::record::headers::input::Copied;
 use crate::record::headers::report::{FailureReport, REASON, Returned};
 use crate::record::headers::{LONGEST_DETAIL, Packer, cut_detail};
@@ -17,12 +17,8 @@ use crate::record::{Header, Record};
 use crate::state::returns::PlacementHash;
 use crate::time::Timestamp;
 
-/// The failure is of another consumer group, and is skipped.
-pub const OTHER_GROUP: Reason = Reason::Named(ReasonName::from_static("other-group"));
 /// Neither the failure nor its origin has the record.
 pub const NO_PAYLOAD: Reason = Reason::Named(ReasonName::from_static("no-payload"));
-/// Like [`NO_PAYLOAD`], and the failure names an offset of the cluster before a failover.
-pub const OLD_ORIGIN: Reason = Reason::Named(ReasonName::from_static("failover"));
 /// The failure is of a returned record, but its task has no record of that return.
 pub const UNMATCHED_RETURN: Reason = Reason::Named(ReasonName::from_static("unmatched-return"));
 /// The reason of a plain copy that gives none.

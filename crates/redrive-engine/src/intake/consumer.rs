@@ -6,14 +6,14 @@ use redrive_core::admission::Inspection;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::record::Record;
-use redrive_core::record::class::{Reason, Verdict};
+use redrive_core::record::class::{OLD_ORIGIN, OTHER_GROUP, Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::{self, report::FailureReport};
 use redrive_core::record::position::{Lane, Origin};
 use redrive_core::redact::Redactor;
 use redrive_core::retry;
 use redrive_core::state::returns::history;
-use redrive_core::worker::consumer::{NO_PAYLOAD, OLD_ORIGIN, OTHER_GROUP, UNMATCHED_RETURN};
+use redrive_core::worker::consumer::{NO_PAYLOAD, UNMATCHED_RETURN};
 use redrive_core::worker::event::Dropped;
 
 use super::decode::{Admission, dead_letter, decode_source};

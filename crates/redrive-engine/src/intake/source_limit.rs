@@ -6,7 +6,8 @@
 
 use std::num::NonZeroU32;
 
-use redrive_core::admission::{OVERTAKEN, is_forced};
+use redrive_core::admission::is_forced;
+use redrive_core::record::class::OVERTAKEN;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::Lane;

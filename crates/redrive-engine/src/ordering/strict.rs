@@ -7,9 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::admission;
 use redrive_core::config::policy::{OrderKey, Policy};
-use redrive_core::record::class::{Class, RETRY_LOST, Reason, Verdict};
+use redrive_core::record::class::{Class, OVERTAKEN, RETRY_LOST, Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::headers::{self, Payload, input};
@@ -83,9 +82,7 @@ pub(crate) fn fate_of_source_record(
             verdict,
             payload: Payload::Carried,
             detail,
-        } if ![Reason::BadHeaderName, admission::OVERTAKEN].contains(&verdict.reason)
-            && !is_forged =>
-        {
+        } if ![Reason::BadHeaderName, OVERTAKEN].contains(&verdict.reason) && !is_forged => {
             Some(HeldFate::Unreadable { verdict, detail })
         }
         fate @ (HeldFate::DeadLetter { .. }

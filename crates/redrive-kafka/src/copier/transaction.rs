@@ -22,12 +22,12 @@ use crate::transaction::doubt::Doubt;
 use crate::transaction::producer::{
     Producer, RecordContent, SendError, TransactionCallError, record_defect,
 };
-use redrive_core::record::class::Reason;
+use redrive_core::record::class::{OTHER_GROUP, Reason};
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::{Monotonic, Timestamp};
-use redrive_core::worker::consumer::{FailureCopy, OTHER_GROUP};
+use redrive_core::worker::consumer::FailureCopy;
 use redrive_core::worker::copier::{Form, Listed, Trouble};
 use redrive_core::worker::event::RecordDefect;
 

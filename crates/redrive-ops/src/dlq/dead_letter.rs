@@ -4,11 +4,10 @@ use std::str::FromStr;
 
 use crate::dlq::tails::Overtaken;
 use crate::record::{header, origin_of, parsed, text};
-use redrive_core::admission::OVERTAKEN;
 use redrive_core::failure::classify::unreserved;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, State, case_of};
-use redrive_core::record::class::Reason;
+use redrive_core::record::class::{OVERTAKEN, Reason};
 use redrive_core::record::headers::{self, name, renewed};
 use redrive_core::record::history::History;
 use redrive_core::record::mask::Mask;

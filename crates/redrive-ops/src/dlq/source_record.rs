@@ -5,12 +5,13 @@ use crate::dlq::dead_letter::{DeadLetter, origin_headers};
 use crate::record::header;
 use redrive_core::config::policy::{Policy, Source};
 use redrive_core::ingest::from_source;
+use redrive_core::record::class::OTHER_GROUP;
 use redrive_core::record::headers::input::{Copied, POSITION};
 use redrive_core::record::headers::name;
 use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::{Header, Record};
-use redrive_core::worker::consumer::{FailureCopy, OTHER_GROUP};
+use redrive_core::worker::consumer::FailureCopy;
 
 impl DeadLetter {
     /// Reads a record of the topic that the tasks read. A copy in the input topic gets the origin and

@@ -23,10 +23,10 @@ use crate::dlq::versions::Versions;
 use crate::error::DlqError;
 use planner::Planner;
 use redrive_core::operator::case::State;
+use redrive_core::record::class::OTHER_GROUP;
 use redrive_core::record::position::Lane;
 use redrive_core::record::replay::ReplayId;
 use redrive_core::time::Timestamp;
-use redrive_core::worker::consumer::OTHER_GROUP;
 
 mod candidate;
 mod planner;

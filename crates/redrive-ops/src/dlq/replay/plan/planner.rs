@@ -34,12 +34,11 @@ use crate::dlq::tails::Tails;
 use crate::dlq::versions::{OffsetOrder, Versions};
 use crate::error::DlqError;
 use redrive_core::operator::case::{Case, State};
-use redrive_core::record::class::{Class, Reason};
+use redrive_core::record::class::{Class, OTHER_GROUP, Reason};
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::replay::ReplayKind;
 use redrive_core::time::Timestamp;
-use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_core::worker::forecast::approximate;
 use redrive_kafka::reader::progress::LaneProgress;
 
