@@ -65,15 +65,18 @@ impl Cases {
 
     /// Whether two records can have a case with this id.
     pub(super) fn is_shared(&self, id: &CaseId) -> bool {
-        let roots = self.roots.get(&id.origin.to_string());
-        roots.is_some_and(|roots| roots.len() > 1)
+        self.has_several_roots(&id.origin.to_string())
     }
 
     /// Whether another record with the origin of a dead letter has one, as after a source topic was
     /// recreated. Those records may share their case numbers.
     pub(super) fn shares_origin(&self, headers: &[Header]) -> bool {
         let (origin, _) = lineage::origin_text(headers).expect("it is judged");
-        self.roots[&origin].len() > 1
+        self.has_several_roots(&origin)
+    }
+
+    fn has_several_roots(&self, origin: &str) -> bool {
+        self.roots.get(origin).is_some_and(|roots| roots.len() > 1)
     }
 }
 
