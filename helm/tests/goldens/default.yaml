@@ -26,8 +26,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive
   namespace: sales
 ---
@@ -62,8 +62,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive-topics
   namespace: sales
 ---
@@ -78,8 +78,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive-topics
   namespace: sales
 spec:
@@ -101,8 +101,8 @@ spec:
         app.kubernetes.io/instance: shop
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: redrive
-        app.kubernetes.io/version: 0.6.0
-        helm.sh/chart: redrive-0.6.0
+        app.kubernetes.io/version: 0.7.0
+        helm.sh/chart: redrive-0.7.0
     spec:
       automountServiceAccountToken: false
       containers:
@@ -124,7 +124,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.6.0
+          image: redrive:0.7.0
           imagePullPolicy: IfNotPresent
           name: topics
           resources:
@@ -171,8 +171,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive-canary
   namespace: sales
 spec:
@@ -189,7 +189,7 @@ spec:
           value: info
         - name: REDRIVE_TOPOLOGY
           value: /etc/redrive/topology/topology.toml
-      image: redrive:0.6.0
+      image: redrive:0.7.0
       imagePullPolicy: IfNotPresent
       name: canary
       resources:
@@ -232,8 +232,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive
   namespace: sales
 spec:
@@ -253,8 +253,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive
   namespace: sales
 spec:
@@ -276,8 +276,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive-headless
   namespace: sales
 spec:
@@ -301,8 +301,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive
   namespace: sales
 ---
@@ -319,8 +319,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive-topics
   namespace: sales
 ---
@@ -332,8 +332,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.6.0
-    helm.sh/chart: redrive-0.6.0
+    app.kubernetes.io/version: 0.7.0
+    helm.sh/chart: redrive-0.7.0
   name: shop-redrive
   namespace: sales
 spec:
@@ -374,8 +374,8 @@ spec:
         app.kubernetes.io/instance: shop
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: redrive
-        app.kubernetes.io/version: 0.6.0
-        helm.sh/chart: redrive-0.6.0
+        app.kubernetes.io/version: 0.7.0
+        helm.sh/chart: redrive-0.7.0
     spec:
       automountServiceAccountToken: false
       containers:
@@ -392,7 +392,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.6.0
+          image: redrive:0.7.0
           imagePullPolicy: IfNotPresent
           livenessProbe:
             failureThreshold: 3
@@ -448,7 +448,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.6.0
+          image: redrive:0.7.0
           imagePullPolicy: IfNotPresent
           name: check
           resources:
@@ -479,7 +479,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.6.0
+          image: redrive:0.7.0
           imagePullPolicy: IfNotPresent
           name: topics
           resources:
