@@ -6,6 +6,7 @@ pub mod calls;
 pub mod consumer;
 pub mod copier;
 pub mod data_warning;
+pub mod estimate;
 pub mod event;
 pub mod fate;
 pub mod forecast;

@@ -515,6 +515,7 @@ impl Dispatcher {
             breaker: self.breaker_report.state(),
             since: self.breaker_report.reported_at(),
             has_outage: !self.outage.is_empty(),
+            handler: Default::default(),
             rate: self.limits.bucket().rate(),
             tokens: self.limits.bucket().tokens(now),
             calls: self.limits.usage().total(),

@@ -20,6 +20,7 @@ use crate::record::position::{Lane, TierIndex, TopicName};
 use crate::record::source_key;
 use crate::record::version::{Precision, Version};
 use crate::time::format_duration;
+use crate::worker::estimate::Bound;
 
 pub use dead_letter::DeadLetterPolicy;
 pub use failure::{FailurePolicy, InPlace, RetrySchedule, UnknownOutcome};
@@ -63,6 +64,8 @@ pub struct Policy {
     pub handler_timeout: Duration,
     /// The maximum concurrent handler calls per worker. With `None`, only the windows limit them.
     pub concurrency: Option<usize>,
+    /// What has set `concurrency`.
+    pub concurrency_bound: Bound,
     /// The failure classification settings.
     pub failure: FailurePolicy,
     /// The dead letter settings.
@@ -76,6 +79,8 @@ pub struct Policy {
     /// Whether the concurrency limit adapts to the handler, with `concurrency` as its
     /// ceiling.
     pub adaptive_concurrency: bool,
+    /// Whether the window grows with the concurrency limit, beyond that of `flow`.
+    pub adaptive_window: bool,
     /// Which failures open the circuit breaker.
     pub breaker_counts: BreakerCounts,
     /// The event id of a record that has no configured one.
@@ -137,6 +142,7 @@ impl Default for Policy {
             unknown: UnknownOutcome::Retry,
             handler_timeout: Duration::ZERO,
             concurrency: None,
+            concurrency_bound: Bound::Concurrency,
             failure: FailurePolicy::default(),
             dead_letters: DeadLetterPolicy::default(),
             limits: Limits {
@@ -155,6 +161,7 @@ impl Default for Policy {
                 twins: DuplicateInstances::Fences,
             },
             adaptive_concurrency: false,
+            adaptive_window: false,
             breaker_counts: BreakerCounts::default(),
             default_id: DefaultId::Unique {
                 scope: String::new(),

@@ -12,6 +12,7 @@ use crate::state::Pause;
 use crate::time::Timestamp;
 use crate::worker::breaker::BreakerState;
 use crate::worker::calls::CallCounts;
+use crate::worker::estimate::HandlerEstimate;
 use crate::worker::gauge::Gauges;
 use crate::worker::waiting::WaitCounts;
 
@@ -132,6 +133,7 @@ pub struct WorkerStatus {
     pub since: Option<Timestamp>,
     /// Whether so many calls in a row have failed that no record is exhausted.
     pub has_outage: bool,
+    pub handler: HandlerEstimate,
     /// The worker's share of the rate limit, in calls per second. `None` without a limit.
     pub rate: Option<f64>,
     /// The number of calls that the rate limit allows immediately.
