@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use redrive_core::ingest::read_replay_record;
-use redrive_core::operator::case::{CaseId, Receipt, Step};
+use redrive_core::operator::case::{CaseId, CasePlacement, Receipt, Step};
 use redrive_core::operator::control::{self, Answer};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{self, Packer, name};
@@ -179,6 +179,9 @@ fn case_entry(record: &Record) -> String {
     if let Some(step) = Step::read(key, record.value.as_ref()) {
         return format!("{:?} {:?} {:?}", step.id, step.case, step.story());
     }
+    if let Some(placement) = CasePlacement::read(key, value) {
+        return format!("{placement:?}");
+    }
     if let Some((id, answer)) = Answer::read(key, value) {
         return format!("{id:?} {:?}", answer.unwrap());
     }
@@ -213,6 +216,8 @@ fn state_entry(record: &Record) -> String {
             | StateEntry::Blockers { .. }
             | StateEntry::Clock(_)
             | StateEntry::Pause(_)
+            | StateEntry::Tail { .. }
+            | StateEntry::Turn(..)
     ) {
         return format!("{entry:?}");
     }

@@ -1,4 +1,4 @@
-//! A deployment without `order` gets the default order in a rolling upgrade, while retries wait for an hour.
+//! A deployment without `order` is upgraded while retries wait for an hour. It gets the default order, or keeps it.
 
 use std::path::Path;
 
@@ -13,39 +13,52 @@ use crate::upgrade::drain;
 const SOURCE: &str = "shop-orders";
 const TIER: &str = "shop.orders.retry.1h";
 const OUTPUT: &str = "shop-orders-done";
-/// The records before the load that succeed at once, and those that wait in the tier.
+/// The records before the load that succeed at once.
 const EARLIER_OUTPUTS: usize = 1;
-const EARLIER_RETRIES: usize = 2;
 
-pub(crate) fn only_the_keys_of_waiting_retries_wait(released: &Path, current: &Path) {
+pub(crate) fn only_the_keys_of_waiting_retries_wait(
+    release: Release,
+    released: &Path,
+    current: &Path,
+) {
     println!("compat: two workers of the release leave dead letters and retries");
     let mut scenario = Scenario::edited(released, "ordered", "1h", |text| {
-        Release::LATEST.in_newest_edition(text)
+        release.in_newest_edition(text)
     });
     let mut workers = vec![scenario.start_worker(0), scenario.start_worker(1)];
     let mut load = Load::default();
-    leave_failures(&scenario);
+    // With the default order, the second record of the key is held instead.
+    let (second, retries) = if release < Release::V0_6 {
+        ("fail waits 2", 2)
+    } else {
+        ("accept waits 2", 1)
+    };
+    let in_order = ["fail waits 1", second, "accept waits 3"];
+    leave_failures(&scenario, &in_order[..2]);
+    await_records(&scenario, TIER, retries);
     load.send_until_shared(&scenario, &workers);
 
-    println!("compat: they are replaced one at a time");
+    println!("compat: they are replaced");
     current.clone_into(&mut scenario.binary);
-    for instance in 0..2 {
+    let at_once = if release == Release::LATEST { 1 } else { 2 };
+    for instances in [0, 1].chunks(at_once) {
         load.send(&scenario);
-        assert_eq!(workers.remove(0).process.stop().unwrap().code(), Some(0));
-        workers.push(scenario.start_worker(instance));
+        for worker in workers.drain(..at_once) {
+            assert_eq!(worker.process.stop().unwrap().code(), Some(0));
+        }
+        workers.extend(instances.iter().map(|id| scenario.start_worker(*id)));
         load.send_until_shared(&scenario, &workers);
     }
 
     println!("compat: only the key of a retry waits");
-    send(&scenario, SOURCE, "waits", "accept waits 3", &[]);
+    send(&scenario, SOURCE, "waits", in_order[2], &[]);
     load.send(&scenario);
     await_records(&scenario, OUTPUT, EARLIER_OUTPUTS + load.per_plan);
-    await_records(&scenario, TIER, EARLIER_RETRIES + load.per_plan);
+    await_records(&scenario, TIER, retries + load.per_plan);
     assert_eq!(outputs_of(&scenario, "waits"), [""; 0]);
     scenario.run(0, "pending expedite --all --pipeline orders --yes");
-    let outputs = EARLIER_OUTPUTS + EARLIER_RETRIES + 1 + 2 * load.per_plan;
+    let outputs = EARLIER_OUTPUTS + in_order.len() + 2 * load.per_plan;
     await_records(&scenario, OUTPUT, outputs);
-    let in_order = ["fail waits 1", "fail waits 2", "accept waits 3"];
     assert_eq!(outputs_of(&scenario, "waits"), in_order);
 
     println!("compat: only the dead letter that is the last of its key is replayed");
@@ -63,16 +76,16 @@ pub(crate) fn only_the_keys_of_waiting_retries_wait(released: &Path, current: &P
     check_each_record_has_one_output(&scenario);
 }
 
-/// Leaves two dead letters, of which a later record overtakes the second, and two retries of one key.
-fn leave_failures(scenario: &Scenario) {
+/// Leaves two dead letters, of which a later record overtakes the second, and the `waiting` records of one key.
+fn leave_failures(scenario: &Scenario, waiting: &[&str]) {
     send(scenario, SOURCE, "last", "reject last", &[]);
     send(scenario, SOURCE, "overtaken", "reject overtaken", &[]);
     send(scenario, SOURCE, "overtaken", "accept overtaken", &[]);
-    send(scenario, SOURCE, "waits", "fail waits 1", &[]);
-    send(scenario, SOURCE, "waits", "fail waits 2", &[]);
+    for value in waiting {
+        send(scenario, SOURCE, "waits", value, &[]);
+    }
     await_records(scenario, "shop.orders.dlq", 2);
     await_records(scenario, OUTPUT, EARLIER_OUTPUTS);
-    await_records(scenario, TIER, EARLIER_RETRIES);
 }
 
 /// Sends records with new keys, of which half wait in the tier.

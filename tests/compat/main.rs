@@ -20,8 +20,8 @@ mod out_of_order;
 mod recording;
 #[allow(dead_code, reason = "shared with offline.rs")]
 mod records;
-mod stops_and_moves;
 mod strict;
+mod tails_and_rounds;
 mod take_over;
 mod upgrade;
 
@@ -38,7 +38,7 @@ const SCENARIOS: [(&str, Release); 9] = [
     ("open-work", Release::V0_4),
     ("growth", Release::V0_4),
     ("strict", Release::V0_5),
-    ("default-order", Release::LATEST),
+    ("default-order", Release::V0_5),
     ("mixed", Release::LATEST),
 ];
 
@@ -108,7 +108,9 @@ fn run(name: &str, release: Release, released: &Path) {
         }
         "growth" => growth::keys_move_beside_a_released_worker(released, current),
         "strict" => hand_over(&strict::a_key_stays_stopped_under_the_other_version),
-        "default-order" => default_order::only_the_keys_of_waiting_retries_wait(released, current),
+        "default-order" => {
+            default_order::only_the_keys_of_waiting_retries_wait(release, released, current)
+        }
         "mixed" => upgrade::both_versions_share_a_consumer_group(release, released, current),
         _ => unreachable!("`{name}` is not in SCENARIOS"),
     }

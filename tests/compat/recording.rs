@@ -7,16 +7,14 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::Consumer;
 use redrive_topology::model::Pipeline;
 
-use crate::job_service::JobService;
 use crate::records::{self, OFFSETS, Stored};
 use crate::scenario::{PARTITIONS, Scenario};
 use crate::support::BROKER_TIMEOUT;
-use crate::{Release, stops_and_moves};
+use crate::{Release, tails_and_rounds};
 
 /// Records the kinds of state that the latest release has introduced. Earlier baselines have the others.
 pub(crate) fn record(binary: &Path) {
-    let jobs = JobService::start();
-    let (scenario, _worker) = stops_and_moves::leave_state(binary, &jobs);
+    let (scenario, _worker) = tails_and_rounds::leave_state(binary);
     let file = Release::LATEST.baseline().join("records.jsonl");
     records::write(&file, &snapshot_without_history(&scenario));
 }
@@ -59,10 +57,18 @@ fn snapshot(scenario: &Scenario) -> Vec<Stored> {
             tiers,
             ..
         } = pipeline;
-        for own in [dead_letter, state, control, replay, cases, &tiers[0].topic] {
+        let tiers = tiers.iter().map(|tier| &tier.topic);
+        for own in [dead_letter, state, control, replay, cases]
+            .into_iter()
+            .chain(tiers)
+        {
             all.extend(topic(scenario, own.name.as_str()));
         }
-        let lanes = [&pipeline.source, &tiers[0].topic.name, &control.name];
+        let lanes = [
+            &pipeline.source,
+            &pipeline.tiers[0].topic.name,
+            &control.name,
+        ];
         all.extend(offsets(
             scenario,
             &pipeline.group,
@@ -94,7 +100,8 @@ pub(crate) fn offsets(scenario: &Scenario, group: &str, topics: &[&str]) -> Vec<
     let consumer = scenario.kafka.group_client(group);
     let mut list = TopicPartitionList::new();
     for topic in topics {
-        list.add_partition_range(topic, 0, PARTITIONS - 1);
+        // A growth adds one partition.
+        list.add_partition_range(topic, 0, PARTITIONS);
     }
     let committed = consumer.committed_offsets(list, BROKER_TIMEOUT).unwrap();
     let marked = committed

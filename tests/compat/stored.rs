@@ -5,11 +5,12 @@
 mod v0_3;
 mod v0_4;
 mod v0_5;
+mod v0_6;
 
 use redrive_core::record::position::Offset;
-use redrive_core::state::Keys;
 use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::guard::KeyHasher;
+use redrive_core::state::{Keys, Setting};
 use redrive_kafka::transaction::stored_topology::StoredTopology;
 use redrive_testkit::compat::release::Release;
 use redrive_testkit::compat::upgraded;
@@ -54,23 +55,25 @@ impl Baseline {
         deferrals
     }
 
-    /// Restores the task of each partition.
+    /// Restores the tasks of the first two partitions.
     fn tasks(self, pipeline: &str) -> [Keys; 2] {
+        [0, 1].map(|partition| self.task(pipeline, partition))
+    }
+
+    fn task(self, pipeline: &str, partition: i32) -> Keys {
         let pipeline = self.pipeline(pipeline);
-        [0, 1].map(|partition| {
-            let mut keys = Keys::for_order(KeyHasher::new(0), &pipeline.policy.order);
-            for entry in self.topic(pipeline.state.name.as_str()) {
-                if entry.partition == partition {
-                    let key = entry.key.as_deref();
-                    let value = entry.value.as_deref();
-                    let headers = || decode::record(&entry).headers;
-                    keys.take_record(Offset(entry.offset), key, value, headers)
-                        .unwrap();
-                }
+        let mut keys = Keys::for_order(KeyHasher::new(0), &pipeline.policy.order);
+        for entry in self.topic(pipeline.state.name.as_str()) {
+            if entry.partition == partition {
+                let key = entry.key.as_deref();
+                let value = entry.value.as_deref();
+                let headers = || decode::record(&entry).headers;
+                keys.take_record(Offset(entry.offset), key, value, headers)
+                    .unwrap();
             }
-            assert_eq!(keys.unreadable(), None);
-            keys
-        })
+        }
+        assert_eq!(keys.unreadable(), None);
+        keys
     }
 
     /// The offset and the metadata of partition 0 of `topic`, among the commits that are recorded as `commits`.
@@ -91,6 +94,7 @@ impl Baseline {
         let current = format!("{stored:?}");
         let mut entries = self.topic(pipeline.state.name.as_str());
         entries.retain(|entry| entry.key.as_ref().unwrap().starts_with(b"\0\0\0\x01t"));
+        entries.retain(|entry| entry.key.as_deref() != Some(Setting::Commit.key()));
         assert!(!entries.is_empty());
         for entry in entries {
             let text = str::from_utf8(&entry.value.as_ref().unwrap()[1..]).unwrap();

@@ -237,7 +237,7 @@ pub(crate) fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (us
     );
 
     let mut rules = readback::rules(pipeline);
-    // The earlier release lets records overtake a retry by default.
+    // Releases up to 0.5.0 let records overtake a retry by default.
     rules.order = Order::FirstTries;
     if pipeline
         .handler

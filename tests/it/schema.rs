@@ -190,6 +190,7 @@ fn every_shipped_topology_validates() {
         "tests/compat/baseline/0.3.0/topology",
         "tests/compat/baseline/0.4.0/topology",
         "tests/compat/baseline/0.5.0/topology",
+        "tests/compat/baseline/0.6.0/topology",
     ] {
         for file in files(&project.join(folder)) {
             let text = fs::read_to_string(project.join(folder).join(&file)).unwrap();

@@ -7,7 +7,8 @@ const RECORDS: &str = concat!(
     include_str!("../../../tests/compat/baseline/0.2.0/records.jsonl"),
     include_str!("../../../tests/compat/baseline/0.3.0/records.jsonl"),
     include_str!("../../../tests/compat/baseline/0.4.0/records.jsonl"),
-    include_str!("../../../tests/compat/baseline/0.5.0/records.jsonl")
+    include_str!("../../../tests/compat/baseline/0.5.0/records.jsonl"),
+    include_str!("../../../tests/compat/baseline/0.6.0/records.jsonl")
 );
 
 pub(crate) fn records() -> impl Iterator<Item = Value> {

@@ -1,4 +1,4 @@
-//! The state that 0.5.0 introduced. The expected values follow from `stops_and_moves::leave_state`.
+//! The state that 0.5.0 introduced. The expected values follow from `tests/compat/stops_and_moves.rs` of 0.6.0.
 
 use std::time::Duration;
 

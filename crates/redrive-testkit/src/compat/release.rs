@@ -9,13 +9,21 @@ pub enum Release {
     V0_3,
     V0_4,
     V0_5,
+    V0_6,
 }
 
 impl Release {
     /// Oldest first.
-    pub const ALL: [Self; 5] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
+    pub const ALL: [Self; 6] = [
+        Self::V0_1,
+        Self::V0_2,
+        Self::V0_3,
+        Self::V0_4,
+        Self::V0_5,
+        Self::V0_6,
+    ];
     /// The only release that may share a consumer group with the current version.
-    pub const LATEST: Self = Self::V0_5;
+    pub const LATEST: Self = Self::V0_6;
 
     pub const fn version(self) -> &'static str {
         match self {
@@ -24,6 +32,7 @@ impl Release {
             Self::V0_3 => "0.3.0",
             Self::V0_4 => "0.4.0",
             Self::V0_5 => "0.5.0",
+            Self::V0_6 => "0.6.0",
         }
     }
 
@@ -40,7 +49,9 @@ impl Release {
     pub fn in_newest_edition(self, topology: &str) -> String {
         match self {
             Self::V0_1 => topology.to_owned(),
-            Self::V0_2 | Self::V0_3 | Self::V0_4 | Self::V0_5 => format!("edition = 2\n{topology}"),
+            Self::V0_2 | Self::V0_3 | Self::V0_4 | Self::V0_5 | Self::V0_6 => {
+                format!("edition = 2\n{topology}")
+            }
         }
     }
 }

@@ -29,9 +29,9 @@ pub const DEAD_LETTERS: usize = 12;
 /// The token of an admin of the HTTP API.
 pub const TOKEN: &str = "compatibility-test-token";
 
-/// The topology as a release reads it.
+/// The topology as the releases up to 0.5.0 read it.
 const RELEASED_FILE: &str = "released.toml";
-/// The same after the upgrade step, for the current version.
+/// The same after the upgrade step, which later versions need.
 const CURRENT_FILE: &str = "topology.toml";
 
 /// Whether the handler accepts the records that it used to reject. A process runs one scenario at a time.
@@ -330,11 +330,13 @@ fn write_topology(directory: &Path, released: &str) -> Topology {
 
 fn topology_file(binary: &Path) -> &'static str {
     let version = Command::new(binary).arg("version").output().unwrap();
-    let current = concat!("redrive ", env!("CARGO_PKG_VERSION"));
-    if version.stdout.starts_with(current.as_bytes()) {
-        CURRENT_FILE
-    } else {
+    let printed = String::from_utf8(version.stdout).unwrap();
+    let is_binary =
+        |release: Release| printed.starts_with(&format!("redrive {}", release.version()));
+    if Release::V0_6.earlier().any(is_binary) {
         RELEASED_FILE
+    } else {
+        CURRENT_FILE
     }
 }
 
@@ -344,7 +346,7 @@ fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
         text_response(StatusCode::UNPROCESSABLE_ENTITY, "invalid order")
     } else if value.starts_with(b"retry") && attempt == 1 {
         text_response(StatusCode::SERVICE_UNAVAILABLE, "try later")
-    } else if value.starts_with(b"fail") && attempt == 1 {
+    } else if value.starts_with(b"fail") && attempt == 1 || value.starts_with(b"stuck") {
         text_response(StatusCode::INTERNAL_SERVER_ERROR, "failed")
     } else if value.starts_with(b"timeout") && attempt == 1 {
         text_response(StatusCode::GATEWAY_TIMEOUT, "no response")
