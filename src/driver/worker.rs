@@ -368,7 +368,7 @@ impl Worker {
                 let id = LaneId { partition, lane };
                 let records = decoder.admit(id, records);
                 if decoder.withholds(id) {
-                    return Err(withheld(decoder));
+                    return Err(withheld());
                 }
                 (records, decoder.take_filtered())
             }
@@ -395,10 +395,7 @@ impl Decoding {
             return Ok(input(read));
         };
         add(decoder, read);
-        decoder
-            .decode_reads()
-            .pop()
-            .ok_or_else(|| withheld(decoder))
+        decoder.decode_reads().pop().ok_or_else(withheld)
     }
 }
 
@@ -406,9 +403,8 @@ pub(super) fn keeps_waiting(why: &str) -> DriverError {
     DriverError::Stuck(format!("a worker would keep this record waiting: {why}"))
 }
 
-fn withheld(decoder: &Decoder) -> DriverError {
-    let why = decoder.unsettled_tasks().into_values().flatten().next();
-    keeps_waiting(why.as_deref().unwrap_or("its schema is unavailable"))
+fn withheld() -> DriverError {
+    keeps_waiting("its schema is unavailable")
 }
 
 /// For the outputs that follow a loss, a rebalance, a growth or a bug.

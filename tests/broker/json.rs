@@ -1,15 +1,18 @@
 //! Ids, versions and order keys from JSON values survive a retry and a crash.
 
+use std::ops::Range;
+
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use rdkafka::message::{Header, OwnedHeaders};
 use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::state::applied_key;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired_offsets::committed_of;
-use crate::fixture::origin_of;
+use crate::fixture::{TestPipeline, origin_of};
 use crate::found::FetchedRecord;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::process::eventually;
@@ -169,4 +172,43 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
             "{key}"
         );
     }
+}
+
+#[test]
+fn a_record_that_the_filter_may_be_meant_to_keep_stops_only_its_key() {
+    // Every fourth record has the key that waits, so both kinds are more than a window holds.
+    const RECORDS: usize = 6_000;
+    let filter = "filter.exact.header.type";
+    let draft = TopologyBuilder::new(Kafka::shared(), 1).key(filter, "'paid'");
+    let test = TestPipeline::of(&draft);
+    let send = |kind: &str, numbers: Range<usize>| {
+        let header = Header {
+            key: "type",
+            value: Some(kind),
+        };
+        let key = |number| if number % 4 == 0 { 0 } else { number };
+        let records = numbers.map(|number| (key(number).to_string(), number.to_string()));
+        test.produce_with(OwnedHeaders::new().insert(header), records);
+    };
+    let outputs_of_key = || {
+        let mut outputs = test.outputs();
+        outputs.retain(|output| output.key.as_deref() == Some(b"0"));
+        let number = |value| String::from_utf8(value).unwrap().parse::<usize>().unwrap();
+        Vec::from_iter(outputs.into_iter().filter_map(|it| it.value).map(number))
+    };
+    send(r#""paid""#, 0..1);
+    send("paid", 1..RECORDS);
+
+    let (process, log) = test.run_captured(0);
+    test.await_outputs(RECORDS / 4 * 3);
+    eventually("the log says why", || {
+        log.contents().contains("in JSON quotes")
+    });
+    assert_eq!(process.end().code(), Some(0));
+    assert_eq!((outputs_of_key(), test.fates()), (vec![], RECORDS / 4 * 3));
+
+    let process = Binary::run(&test.text.replace("'paid'", r#"['paid', '"paid"']"#), 0);
+    test.await_outputs(RECORDS);
+    assert_eq!(process.end().code(), Some(0));
+    assert_eq!(outputs_of_key(), Vec::from_iter((0..RECORDS).step_by(4)));
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::document::Document;
+use crate::filter::Selection;
 use crate::frame::Side;
 use crate::output::Writer;
 use crate::registry::Awaited;
@@ -14,6 +15,7 @@ use crate::{Codec, filter};
 use redrive_core::failure::outcome::{
     ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
 };
+use redrive_core::failure::unsettled::Unsettled;
 use redrive_core::record::Header;
 use redrive_core::record::class::Class;
 use redrive_core::record::decoded::{AsJson, DecodeError, set_decoded_key};
@@ -82,6 +84,9 @@ impl Codec {
         delivery: &mut Delivery,
         awaited: &mut Awaited,
     ) -> Result<Option<Box<OutputEncoder>>, NoCall> {
+        if let Some(why) = Unsettled::of(&delivery.envelope) {
+            return Err(failed(why.before_call()));
+        }
         let parts = (&*delivery.envelope).into();
         let topic = delivery.envelope.origin.topic.as_str();
         let unwrapped = self
@@ -89,20 +94,26 @@ impl Codec {
             .unwrap
             .map(|_| Unwrapped::read(&mut self.resolver, parts, awaited))
             .transpose()?;
-        let filter = if delivery.id.lane == Lane::Held {
+        let is_held = delivery.id.lane == Lane::Held;
+        if is_held && let Some(why) = self.resolver.encrypted(parts) {
+            return Err(failed(why.before_call()));
+        }
+        let filter = if is_held {
             self.filter.as_deref()
         } else {
             None
         };
-        let is_excluded = match (&unwrapped, filter) {
-            (Some(unwrapped), _) => unwrapped.excluded(filter, topic, &self.resolver, awaited)?,
+        let selection = match (&unwrapped, filter) {
+            (Some(unwrapped), _) => unwrapped.select(filter, topic, &self.resolver),
             (None, Some(filter)) => {
-                filter::excludes(filter, &mut self.resolver, (topic, parts), awaited)?
+                filter::select(filter, &mut self.resolver, (topic, parts), awaited)?
             }
-            (None, None) => false,
+            (None, None) => Selection::Kept,
         };
-        if is_excluded {
-            return Err(NoCall::Excluded);
+        match selection {
+            Selection::Kept => {}
+            Selection::Excluded => return Err(NoCall::Excluded),
+            Selection::Unsettled(why) => return Err(failed(why.before_call())),
         }
         let route_key = self.route_key(parts, awaited)?;
         // The engine masks a value whose bytes are its JSON.

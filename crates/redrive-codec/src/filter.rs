@@ -4,11 +4,21 @@ use crate::document::SchemaResolver;
 use crate::frame::{RecordParts, Side};
 use crate::registry::Awaited;
 use crate::unwrap::debezium;
+use redrive_core::failure::unsettled::Unsettled;
 use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TOPIC, TopicRecord, ValueView};
 use redrive_core::record::pointer::Pointer;
 
 pub(super) mod doubt;
+
+/// Whether a pipeline takes a record.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Selection {
+    Kept,
+    Excluded,
+    /// Only another topology can say.
+    Unsettled(Unsettled),
+}
 
 /// Whether the topic, the key and the headers alone exclude a record.
 pub(super) fn excludes_undecoded(filter: &Filter, record: TopicRecord<'_>) -> bool {
@@ -32,13 +42,13 @@ pub(super) fn excludes_not_copied(
     record.matches_without_value(filter, &is_known) == Some(false)
 }
 
-/// Whether the filter excludes a record whose value, if it has one, is valid.
-pub(super) fn excludes(
+/// Applies the filter to a record whose value, if it has one, is valid.
+pub(super) fn select(
     filter: &Filter,
     resolver: &mut SchemaResolver,
     (topic, parts): (&str, RecordParts<'_>),
     awaited: &mut Awaited,
-) -> Result<bool, DecodeError> {
+) -> Result<Selection, DecodeError> {
     let view = parts.view();
     let by_raw_key = TopicRecord { topic, view }.passes_undecoded_key(filter);
     let key = if by_raw_key.is_none() && filter.reads_key_field() {
@@ -52,22 +62,27 @@ pub(super) fn excludes(
     };
     let record = TopicRecord { topic, view };
     if let Some(passes) = by_raw_key.or_else(|| record.passes(filter, &|_| true)) {
-        if !passes {
-            doubt::check(filter, record, |_| None, resolver, awaited)?;
-        }
-        return Ok(!passes);
+        return Ok(if passes {
+            Selection::Kept
+        } else {
+            doubt::about_mismatch(filter, record, |_| None, resolver)
+        });
     }
     let Some(document) = resolver.open(Side::Value, parts, awaited)? else {
-        return Ok(false);
+        return Ok(Selection::Kept);
     };
     let json = document.to_json()?;
     let value = ValueView::Json(&json);
     let view = RecordView { value, ..view };
     let record = TopicRecord { topic, view };
-    let is_excluded = record.matches(filter) == Some(false);
-    if is_excluded {
-        let schema_without = |place: &Pointer| document.schema_without(place);
-        doubt::check(filter, record, schema_without, resolver, awaited)?;
+    if record.matches(filter) != Some(false) {
+        return Ok(Selection::Kept);
     }
-    Ok(is_excluded)
+    let schema_without = |place: &Pointer| document.schema_without(place);
+    Ok(doubt::about_mismatch(
+        filter,
+        record,
+        schema_without,
+        resolver,
+    ))
 }

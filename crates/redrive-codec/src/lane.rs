@@ -9,6 +9,7 @@ use redrive_core::record::position::{Lane, TopicName};
 use redrive_topology::model::Body;
 
 use crate::document::SchemaResolver;
+use crate::filter::Selection;
 use crate::frame::{RecordParts, Side};
 use crate::plan::FieldPlan;
 use crate::registry::Awaited;
@@ -31,8 +32,7 @@ struct Reading {
 }
 
 impl Codec {
-    /// Decodes a lane's records in order, stopping at the first one that must wait for a schema, or
-    /// for a topology that says whether the filter excludes it.
+    /// Decodes a lane's records in order, stopping at the first one that must wait for a schema.
     /// Returns the number decoded. Pass the same `awaited` again with the remaining records.
     pub fn decode_lane(
         &mut self,
@@ -84,7 +84,7 @@ impl Codec {
         })
     }
 
-    /// Returns `false` if the record must wait.
+    /// Returns `false` if the record must wait for a schema.
     fn decode_record(
         &mut self,
         reading: &Reading,
@@ -97,33 +97,31 @@ impl Codec {
             && self.resolver.has_sources
             && record.value.is_none()
             && Copied::read(&record.headers).is_ok_and(|copy| copy.not_copied.is_some());
-        let mut is_excluded = false;
+        let mut selection = Selection::Kept;
         if let Some(filter) = self.filter.as_deref() {
             let record = TopicRecord {
                 topic: reading.topic_of(record),
                 view: RecordParts::from(&*record).view(),
             };
-            is_excluded = if is_not_copied {
+            let is_excluded = if is_not_copied {
                 filter::excludes_not_copied(filter, &self.resolver, record)
             } else if self.resolver.unwrap.is_some() {
                 filter::excludes_wrapped(filter, record)
             } else {
                 filter::excludes_undecoded(filter, record)
             };
-            if is_excluded
-                && filter::doubt::check(filter, record, |_| None, &self.resolver, awaited).is_err()
-            {
-                return false;
+            if is_excluded {
+                selection = filter::doubt::about_mismatch(filter, record, |_| None, &self.resolver);
             }
         }
         // A topic may have records of other formats, whose schemas must not be waited for.
-        let is_skipped = is_excluded && is_source && !self.counts_versions;
+        let is_skipped = selection == Selection::Excluded && is_source && !self.counts_versions;
         let mut values = match reading.lane {
             Lane::Tier(_) => self.tiers.as_mut(),
             Lane::Source | Lane::Replay | Lane::Control | Lane::Held => self.source.as_mut(),
         };
         let has_content = reading.decodes_tombstones || record.value.is_some();
-        let decoding =
+        let mut decoding =
             (reading.decodes && has_content && !is_skipped && !is_not_copied).then(|| {
                 let fields = FieldReader {
                     resolver: &mut self.resolver,
@@ -131,11 +129,7 @@ impl Codec {
                     keys: reading.reads_keys.then_some(&mut self.keys),
                     filter: self.filter.as_deref(),
                 };
-                fields.read(
-                    (reading.topic_of(record), record),
-                    &mut is_excluded,
-                    awaited,
-                )
+                fields.read((reading.topic_of(record), record), &mut selection, awaited)
             });
         let field = values.and_then(|plan| plan.tenant.take()?.name().cloned());
         if matches!(decoding, Some(Err(DecodeError::NotYet))) {
@@ -144,8 +138,7 @@ impl Codec {
         if decoding.is_some()
             && let Some(why) = self.resolver.encrypted((&*record).into())
         {
-            awaited.await_topology(why);
-            return false;
+            selection = Selection::Unsettled(why);
         }
         // A record that the filter excludes must not wait for a schema here either.
         if let Some(key) = &self.tenant
@@ -158,15 +151,24 @@ impl Codec {
                 check.fetched_record(record, &mut self.resolver);
             }
         }
-        record.decoded = decoding.map(Box::new);
         // The handler already has the record of an open job, so its result is still awaited.
         let is_open_job = || {
             matches!(reading.lane, Lane::Tier(_))
                 && record.headers.iter().any(|header| header.name == JOB)
         };
-        if is_excluded && !is_open_job() {
-            self.filtered.push(record.offset);
+        match selection {
+            Selection::Kept => {}
+            Selection::Excluded | Selection::Unsettled(_) if is_open_job() => {}
+            Selection::Excluded => self.filtered.push(record.offset),
+            // A record that cannot be decoded is no dead letter if it turns out to be excluded.
+            Selection::Unsettled(why) => {
+                decoding = Some(Ok(Decoded {
+                    unsettled: Some(why),
+                    ..decoding.and_then(Result::ok).unwrap_or_default()
+                }));
+            }
         }
+        record.decoded = decoding.map(Box::new);
         true
     }
 
@@ -201,17 +203,17 @@ struct FieldReader<'a> {
 }
 
 impl FieldReader<'_> {
-    /// Replaces `is_excluded` if the filter can be applied to the decoded record.
+    /// Replaces `selection` if the filter can be applied to the decoded record.
     fn read(
         self,
         (topic, record): (&str, &Record),
-        is_excluded: &mut bool,
+        selection: &mut Selection,
         awaited: &mut Awaited,
     ) -> Result<Decoded, DecodeError> {
         let resolver = self.resolver;
         if resolver.unwrap.is_some() {
             let unwrapped = Unwrapped::read(resolver, record.into(), awaited)?;
-            *is_excluded = unwrapped.excluded(self.filter, topic, resolver, awaited)?;
+            *selection = unwrapped.select(self.filter, topic, resolver);
             return Ok(unwrapped.decoded(self.values)?);
         }
         let mut of = |side, plan: Option<&mut FieldPlan>| {
@@ -225,7 +227,7 @@ impl FieldReader<'_> {
         let decoded = of(Side::Value, self.values)?;
         of(Side::Key, self.keys).map_err(|error| error.beside(decoded.schema_id))?;
         if let Some(filter) = self.filter {
-            *is_excluded = filter::excludes(filter, resolver, (topic, record.into()), awaited)?;
+            *selection = filter::select(filter, resolver, (topic, record.into()), awaited)?;
         }
         Ok(decoded)
     }

@@ -18,8 +18,6 @@ use crate::cache::Cache;
 use crate::frame::SchemaName;
 use crate::schema::CompiledSchema;
 use client::RegistryClient;
-use redrive_core::failure::unsettled::Unsettled;
-use redrive_core::record::decoded::DecodeError;
 use redrive_topology::model::{OutputSchema, SchemaRegistry, Text};
 
 mod client;
@@ -109,8 +107,6 @@ pub struct Awaited {
     tickets: BTreeMap<LookupKey, LookupHandle>,
     /// For operator commands, which wait for one attempt and accept its result.
     is_one_try: bool,
-    /// Set if a record waits for another topology, which no lookup ends.
-    unsettled: Option<Unsettled>,
 }
 
 impl Registry {
@@ -259,24 +255,8 @@ impl Awaited {
         }
     }
 
-    /// Why a record waits, or `None` if it only waits for a first response of the registry.
-    pub fn hindrance(&self) -> Option<String> {
-        let unsettled = self.unsettled.as_ref().map(Unsettled::to_string);
-        unsettled.or_else(|| self.lookup_error())
-    }
-
-    pub const fn unsettled(&self) -> Option<&Unsettled> {
-        self.unsettled.as_ref()
-    }
-
-    /// Makes a record wait for another topology. Returns the error of its decoding.
-    pub(super) fn await_topology(&mut self, why: Unsettled) -> DecodeError {
-        self.unsettled = Some(why);
-        DecodeError::NotYet
-    }
-
     /// The last error of a pending lookup, or `None` if none has failed.
-    pub fn lookup_error(&self) -> Option<String> {
+    pub fn hindrance(&self) -> Option<String> {
         self.tickets
             .values()
             .find_map(|ticket| match &*locked(&ticket.0.state) {
@@ -288,12 +268,11 @@ impl Awaited {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.tickets.is_empty() && self.unsettled.is_none()
+        self.tickets.is_empty()
     }
 
     pub fn join(&mut self, mut other: Self) {
         self.tickets.append(&mut other.tickets);
-        self.unsettled = self.unsettled.take().or(other.unsettled);
     }
 
     /// Drops completed lookups. Returns whether any remain.

@@ -131,10 +131,10 @@ impl Lab {
             self.codec
                 .decode_lane(Lane::Source, &mut records, &mut awaited)
                 == 1
-                || awaited.unsettled().is_some()
         });
-        if awaited.unsettled().is_some() || !self.codec.take_filtered().is_empty() {
-            return awaited.unsettled().map(ToString::to_string);
+        let unsettled = fields_in(&records[0].decoded).and_then(|found| found.unsettled.as_ref());
+        if unsettled.is_some() || !self.codec.take_filtered().is_empty() {
+            return unsettled.map(ToString::to_string);
         }
         let mut delivery = unwrap::delivery_of(record);
         let found = fields_in(&records[0].decoded).and_then(|found| found.operation_id.as_ref());

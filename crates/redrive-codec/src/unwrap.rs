@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::Codec;
 use crate::connect::{Object, text};
 use crate::document::{Document, SchemaResolver};
-use crate::filter::doubt;
+use crate::filter::{Selection, doubt};
 use crate::frame::{RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
 use crate::registry::Awaited;
@@ -242,21 +242,20 @@ impl Unwrapped {
         })
     }
 
-    /// Whether the record ends as filtered, without a call. Fails if that is in doubt.
-    pub(super) fn excluded(
+    /// Whether the record ends as filtered, without a call.
+    pub(super) fn select(
         &self,
         filter: Option<&Filter>,
         topic: &str,
         resolver: &SchemaResolver,
-        awaited: &mut Awaited,
-    ) -> Result<bool, DecodeError> {
+    ) -> Selection {
         let row = match &self.event.change {
-            Change::None => return Ok(true),
+            Change::None => return Selection::Excluded,
             Change::Row(row) | Change::Incomplete { row, .. } => Some(row),
             Change::Delete | Change::Truncate | Change::NoDocument => None,
         };
         let Some(filter) = filter else {
-            return Ok(false);
+            return Selection::Kept;
         };
         let is_delete = matches!(self.event.change, Change::Delete);
         let value = match row {
@@ -277,7 +276,7 @@ impl Unwrapped {
             record.passes_undecoded_key(filter)
         };
         if passes != Some(false) {
-            return Ok(false);
+            return Selection::Kept;
         }
         // With Avro, a row has every column of its schema that is available.
         let schema_without = |place: &Pointer| {
@@ -287,8 +286,7 @@ impl Unwrapped {
             let is_unavailable = self.event.unavailable.iter().any(|column| column == name);
             (columns.get(name).is_none() && !is_unavailable).then_some(schema)
         };
-        doubt::check(filter, record, schema_without, resolver, awaited)?;
-        Ok(true)
+        doubt::about_mismatch(filter, record, schema_without, resolver)
     }
 
     /// Whether the handler gets a row without some of its columns.

@@ -28,6 +28,7 @@ pub mod replay;
 pub mod source_key;
 pub mod trace;
 pub mod unique_id;
+pub mod unsettled;
 pub(crate) mod version;
 
 /// A header name. Always UTF-8, because the Kafka client supports nothing else. Comparison is

@@ -138,9 +138,6 @@ impl Caller {
             .decode_lane(lane, std::slice::from_mut(record), &mut awaited)
             == 0
         {
-            if let Some(why) = awaited.unsettled() {
-                bail!("a worker would keep this record waiting: {why}");
-            }
             if let Some(why) = awaited.hindrance() {
                 bail!(
                     "{why}\nhint: the handler was not called; a worker would wait for the schema, \

@@ -6,10 +6,8 @@
 //!
 //! Where topics take turns, that would stop them all. So once its lookup has failed, a source record
 //! goes to the engine undecoded, to be deferred.
-//!
-//! A record waits in the same way if only another topology can say whether the filter excludes it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder};
 use redrive_core::config::policy::{OrderKey, Policy};
@@ -187,7 +185,7 @@ impl Decoder {
         self.deferred.retain(|_, awaited| awaited.retain_pending());
         let mut blocked = BTreeMap::<_, SchemaErrors>::new();
         let mut add = |partition: Partition, topic: Option<&str>, awaited: &Awaited| {
-            if let Some(error) = awaited.lookup_error() {
+            if let Some(error) = awaited.hindrance() {
                 let topic = if self.has_sources { topic } else { None };
                 let message = match topic {
                     Some(topic) => format!("source topic `{}`: {error}", topic.escape_debug()),
@@ -222,35 +220,6 @@ impl Decoder {
             }
         }
         blocked
-    }
-
-    /// Why records wait for another topology before they reach the engine.
-    pub(crate) fn unsettled_tasks(&self) -> BTreeMap<Partition, BTreeSet<String>> {
-        let mut unsettled = BTreeMap::<_, BTreeSet<_>>::new();
-        let mut add = |task: Partition, awaited: &Awaited| {
-            if let Some(why) = awaited.unsettled() {
-                unsettled.entry(task).or_default().insert(why.to_string());
-            }
-        };
-        for (id, (_, awaited)) in &self.withheld {
-            add(id.partition, awaited);
-        }
-        for ((task, _), awaited) in &self.deferred {
-            add(*task, awaited);
-        }
-        for (task, awaited) in &self.calls {
-            add(*task, awaited);
-        }
-        for (task, (.., awaited)) in &self.loads {
-            add(*task, awaited);
-        }
-        for (task, (.., awaited)) in &self.held {
-            add(*task, awaited);
-        }
-        for (task, (.., awaited)) in &self.scans {
-            add(*task, awaited);
-        }
-        unsettled
     }
 
     /// Drops the state of a closed task.
@@ -336,10 +305,10 @@ mod tests {
     use std::time::Duration;
 
     use redrive_core::ingest;
-    use redrive_core::record::Header;
     use redrive_core::record::class::{Class, Reason, Verdict};
     use redrive_core::record::completeness::Completeness;
     use redrive_core::record::headers::held_fate::HeldFate;
+    use redrive_core::record::{Header, HeaderName};
 
     use redrive_core::record::headers::{self, Packer};
     use redrive_core::record::position::{Epoch, Origin, TierIndex};
@@ -510,17 +479,28 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_the_filter_may_be_meant_to_keep_is_withheld_with_the_later_ones() {
-        let mut decoder = decoder("filter.exact.json.'/n' = 1");
+    fn a_record_that_the_filter_may_be_meant_to_keep_passes_with_its_doubt() {
+        let in_quotes = |value| Record {
+            headers: vec![Header {
+                name: HeaderName::new("type"),
+                value: Some(r#""paid""#.into()),
+            }],
+            ..record(value)
+        };
         let id = LaneId {
             partition: Partition(0),
             lane: Lane::Source,
         };
-        let records = [r#"{"n":2}"#, r#"{"n":1.0}"#, r#"{"n":1}"#].map(record);
-        assert_eq!(decoder.admit(id, records.into()).len(), 1);
-        assert_eq!(decoder.take_filtered().len(), 1);
-        assert!(decoder.withholds(id) && decoder.blocked_tasks().is_empty());
-        assert_eq!(decoder.unsettled_tasks()[&id.partition].len(), 1);
+        for (filter, doubtful) in [
+            ("json.'/n' = 1", record(r#"{"n":1.0}"#)),
+            ("header.type = 'paid'", in_quotes("{}")),
+            ("header.type = 'paid'", in_quotes("not JSON")),
+        ] {
+            let mut decoder = decoder(&format!("filter.exact.{filter}"));
+            let passed = decoder.admit(id, vec![doubtful, record(r#"{"n":2}"#)]);
+            assert_eq!((passed.len(), decoder.take_filtered().len()), (2, 1));
+            assert!(passed[0].fields().unwrap().unsettled.is_some(), "{filter}");
+        }
     }
 
     #[test]

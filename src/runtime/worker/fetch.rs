@@ -94,10 +94,9 @@ impl Fetcher {
         Ok(errors.outage)
     }
 
-    /// Reports the lanes that wait for a schema or another topology, or are stopped at a corrupt batch.
+    /// Reports the lanes that wait for a schema, or are stopped at a corrupt batch.
     pub(crate) fn report_blocked(&mut self, reporter: &mut Reporter) {
         reporter.awaits_schemas(self.decoder.blocked_tasks());
-        reporter.awaits_topology(self.decoder.unsettled_tasks());
         let corrupt = self.source.corrupt().chain(self.tiers.corrupt());
         reporter.corrupt_batches(corrupt.map(|(id, batch)| (id, batch.to_string())).collect());
     }

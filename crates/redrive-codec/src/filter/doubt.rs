@@ -1,34 +1,32 @@
 //! Keeps a filter from excluding a record that it was probably meant to keep.
 
 use crate::document::SchemaResolver;
+use crate::filter::Selection;
 use crate::frame::SchemaName;
-use crate::registry::Awaited;
 use redrive_core::failure::unsettled::Unsettled;
-use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::filter::{Comparison, Filter, RecordPart, TopicRecord, parts};
 use redrive_core::record::pointer::Pointer;
 use redrive_topology::model::Assumption;
 
-/// Fails if a record that the filter excludes must wait for another topology instead.
-/// `schema_without` names the record's schema if it lacks a field.
-pub(crate) fn check(
+/// What becomes of a record that does not match the filter. `schema_without` names the record's schema
+/// if it lacks a field.
+pub(crate) fn about_mismatch(
     filter: &Filter,
     record: TopicRecord<'_>,
     schema_without: impl Fn(&Pointer) -> Option<SchemaName>,
     resolver: &SchemaResolver,
-    awaited: &mut Awaited,
-) -> Result<(), DecodeError> {
+) -> Selection {
     if !resolver.assumes(Assumption::MissingFieldIsNoMatch)
         && let Some(why) = missing_field(filter, record, schema_without)
     {
-        return Err(awaited.await_topology(why));
+        return Selection::Unsettled(why);
     }
     if !resolver.assumes(Assumption::OtherNotationIsNoMatch)
         && let Some(why) = other_notation(filter, record)
     {
-        return Err(awaited.await_topology(why));
+        return Selection::Unsettled(why);
     }
-    Ok(())
+    Selection::Excluded
 }
 
 /// A record is read with its own schema, without the defaults of later versions.

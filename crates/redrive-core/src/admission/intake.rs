@@ -7,9 +7,10 @@ use crate::failure::classify::classify_undecodable;
 use crate::ingest::NoOperationId;
 use crate::record::class::{Class, Reason, Verdict};
 use crate::record::completeness::Completeness;
-use crate::record::decoded::{DecodeError, Decoding, Undecodable, schema_id_in};
+use crate::record::decoded::{DecodeError, Decoding, Undecodable, fields_in, schema_id_in};
 use crate::record::envelope::Envelope;
 use crate::record::headers::read_source_due_time;
+use crate::record::unsettled::Unsettled;
 use crate::state::guard::extract::read_order;
 use crate::time::Timestamp;
 
@@ -21,11 +22,17 @@ pub struct Inspection {
     pub is_filtered: bool,
 }
 
+impl Inspection {
+    fn unsettled(&self) -> Option<&Unsettled> {
+        fields_in(&self.decoding)?.unsettled.as_ref()
+    }
+}
+
 /// The result of the checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Intake {
-    /// It continues to [`admit`](super::admit).
+    /// It continues to [`admit`](super::admit), unless it is [unsettled](Unsettled::of).
     Ready,
     /// As `Ready`, but its due header names this future time.
     Delayed(Timestamp),
@@ -52,7 +59,10 @@ impl Intake {
             Arc::make_mut(envelope).identity.event_id = Some(id);
         }
         // An undecodable value has no id either. The decoding error is the one to report.
-        if found.is_filtered || matches!(found.decoding.as_deref(), Some(Err(_))) {
+        if found.is_filtered
+            || found.unsettled().is_some()
+            || matches!(found.decoding.as_deref(), Some(Err(_)))
+        {
             return Self::of(policy, envelope, found);
         }
         if let Err(missing) = operation_id {
@@ -91,7 +101,12 @@ impl Intake {
         if policy.partial_rows {
             Completeness::in_decoding(&found.decoding).set(Arc::make_mut(envelope));
         }
-        match read_order(envelope, decoded, policy) {
+        let order = read_order(envelope, decoded, policy);
+        if let Some(why) = found.unsettled() {
+            Arc::make_mut(envelope).facts_mut().unsettled = Some(why.clone());
+            return Self::Ready;
+        }
+        match order {
             // Its version must pass the guard, or the next one would wait for it.
             Ok(()) if policy.order.mode.is_contiguous() => Self::Ready,
             _ if found.is_filtered => Self::Filtered,

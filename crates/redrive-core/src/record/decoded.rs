@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::record::class::Reason;
 use crate::record::completeness::Completeness;
 use crate::record::envelope::Envelope;
+use crate::record::unsettled::Unsettled;
 use crate::record::version::Version;
 
 /// The result of decoding a value. `None` for a tombstone, or if the pipeline uses no field of the
@@ -31,6 +32,9 @@ pub struct Decoded {
     pub schema_id: Option<u32>,
     /// Meaningful only for a change event.
     pub completeness: Completeness,
+    /// Set if only another topology can say whether the pipeline takes the record. Until then it keeps
+    /// its key. It may lack any of the other fields, so nothing is decided by them.
+    pub unsettled: Option<Unsettled>,
 }
 
 /// Why a key or value was not decoded.

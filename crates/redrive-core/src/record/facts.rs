@@ -11,6 +11,7 @@ use crate::record::headers::input::{InputCopy, JoinedKey};
 use crate::record::headers::job::JobLocation;
 use crate::record::headers::place::Place;
 use crate::record::position::Offset;
+use crate::record::unsettled::Unsettled;
 
 /// The estimated memory of a header or a fact, without its value.
 pub(super) const ENTRY_WEIGHT: usize = 64;
@@ -32,6 +33,8 @@ pub(crate) struct Facts {
     pub(crate) ignores_expiry: bool,
     /// Never stored: the codec finds it out again.
     pub(crate) completeness: Completeness,
+    /// Never stored: the next topology may have no such doubt.
+    pub(crate) unsettled: Option<Unsettled>,
     /// The key as JSON, during a call whose routes read a field of it. Never stored.
     pub(crate) decoded_key: Option<Bytes>,
 }

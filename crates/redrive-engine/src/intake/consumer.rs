@@ -35,6 +35,9 @@ pub(super) fn decode(
 ) -> (Admission, Option<Change>) {
     let mut report = FailureReport::read(&record.headers);
     let mut admission = decode_source(keys, record, found, position, cx);
+    if admission.is_unsettled() {
+        return (admission, None);
+    }
     if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &mut admission
         && let Some(first) = report.as_ref().ok().and_then(FailureReport::first_origin)
     {

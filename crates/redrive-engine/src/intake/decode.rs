@@ -15,6 +15,7 @@ use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::{self, BadControlHeader, TierRecord, input};
 use redrive_core::record::position::{Lane, Origin};
 use redrive_core::record::replay::{Replay, ReplayKind};
+use redrive_core::record::unsettled::Unsettled;
 use redrive_core::retry;
 use redrive_core::state::deferred::Section;
 use redrive_core::time::Timestamp;
@@ -71,6 +72,10 @@ impl Admission {
                 ..
             }
         )
+    }
+
+    pub(super) fn is_unsettled(&self) -> bool {
+        matches!(self, Self::Deliver { envelope, .. } if Unsettled::of(envelope).is_some())
     }
 
     pub(super) const fn poll_again(record: Record) -> Self {
@@ -239,6 +244,7 @@ fn check(
     // A request gets a response and nothing else, whatever it contains.
     if bad_names > 0
         && !is_filtered
+        && !admission.is_unsettled()
         && lane != Lane::Control
         && let Admission::Deliver { mut envelope, .. } | Admission::Settle { mut envelope, .. } =
             admission

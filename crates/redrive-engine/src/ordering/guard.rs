@@ -15,6 +15,7 @@ use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::record::source_key;
+use redrive_core::record::unsettled::Unsettled;
 use redrive_core::redact::{masks_versions, shown_version};
 use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::worker::event::{Dropped, Part};
@@ -73,8 +74,11 @@ pub(super) fn evaluate(
         return Evaluation::Dispatch;
     };
     let mut pending = match std::mem::replace(&mut entry.stage, DeliveryStage::Moving) {
-        DeliveryStage::Queued(pending) => pending,
-        other @ (DeliveryStage::Running(_)
+        // An unsettled record keeps its key, and gets no call. The next topology may exclude it, so its
+        // version must not supersede others.
+        DeliveryStage::Queued(pending) if Unsettled::of(&pending.envelope).is_none() => pending,
+        other @ (DeliveryStage::Queued(_)
+        | DeliveryStage::Running(_)
         | DeliveryStage::Backoff(_)
         | DeliveryStage::Settled(_)
         | DeliveryStage::Moving) => {

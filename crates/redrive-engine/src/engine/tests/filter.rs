@@ -1,9 +1,14 @@
 //! Records that the filter excludes.
 
-use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, parking, versioned};
+use super::guard_fixture::{
+    GuardFixture, KEY, contiguous, echo, guarded, latest, parking, versioned,
+};
 use super::*;
 use redrive_core::config::limits::Rate;
-use redrive_core::record::decoded::Undecodable;
+use redrive_core::config::policy::Source;
+use redrive_core::failure::unsettled::Unsettled;
+use redrive_core::record::HeaderName;
+use redrive_core::record::decoded::{Decoded, Undecodable};
 use redrive_core::worker::fate::Fate;
 
 impl Worker {
@@ -156,4 +161,81 @@ fn a_filtered_version_behind_a_gap_is_held_and_passed_in_its_turn() {
         (fixture.applied(), fixture.worker.filtered()),
         (Some(13), 1)
     );
+}
+
+/// The record as the codec passes it if the filter may be meant to keep it.
+fn unsettled(record: Record) -> Record {
+    let decoded = Decoded {
+        unsettled: Some(Unsettled::new("doubt", "remedy")),
+        ..Decoded::default()
+    };
+    Record {
+        decoded: Some(Box::new(Ok(decoded))),
+        ..record
+    }
+}
+
+/// Stands in for the codec before a call.
+fn echo_unless_unsettled(delivery: &Delivery) -> Outcome {
+    match Unsettled::of(&delivery.envelope) {
+        Some(why) => Outcome::Failed(why.before_call()),
+        None => echo(delivery),
+    }
+}
+
+#[test]
+fn an_unsettled_record_keeps_its_key_whatever_it_lacks_and_others_continue() {
+    let mut identified = guarded(latest());
+    identified.identity.operation_id = Some(Source::Header(HeaderName::new("rev")));
+    let mut expiring = parking();
+    expiring.failure.expires_after = Some(Duration::from_millis(1));
+    for (policy, others) in [
+        (identified, 1),
+        (contiguous(5), 1),
+        (parking(), 1),
+        (expiring, 0),
+    ] {
+        let mut fixture = GuardFixture::new(policy);
+        fixture.worker.wait(1_000);
+        let lacking = Record {
+            unnamed_headers: 1,
+            ..record(0, KEY)
+        };
+        fixture.fetch(Lane::Source, unsettled(lacking));
+        fixture.fetch(Lane::Source, versioned(1, 2, Some("2")));
+        if others > 0 {
+            let key = Some("other".into());
+            fixture.fetch(
+                Lane::Source,
+                Record {
+                    key,
+                    ..versioned(2, 7, Some("7"))
+                },
+            );
+        }
+        for _ in 0..3 {
+            fixture.run(echo_unless_unsettled);
+            fixture.worker.wait(10_000);
+        }
+        assert_eq!(fixture.effects(), vec![7; others]);
+        assert_eq!(
+            (fixture.fates.len(), fixture.offsets[&Lane::Source]),
+            (others, Offset(0))
+        );
+    }
+}
+
+#[test]
+fn an_unsettled_record_supersedes_no_retry() {
+    let mut fixture = GuardFixture::new(guarded(latest()));
+    fixture.arrives(1, Some("1"));
+    fixture.run(|_| fails(Class::Transient));
+    fixture.fetch(Lane::Source, unsettled(versioned(1, 2, Some("2"))));
+    fixture.run(echo_unless_unsettled);
+
+    fixture.reassign();
+    arrives_filtered(&mut fixture, 2);
+    fixture.retry_arrives(0);
+    fixture.run(echo);
+    assert_eq!(fixture.effects(), [1]);
 }
