@@ -12,6 +12,7 @@ use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_handler::AnyHandler;
 use redrive_topology::model::{HttpHandler, HttpProtocol};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
 use super::place::{cause, declared, deliver, delivery, envelope, http, writing};
@@ -233,4 +234,30 @@ async fn the_connection_is_replaced_at_its_maximum_age_and_no_call_fails() {
     tokio::time::timeout(Duration::from_secs(20), calls)
         .await
         .expect("the connection is never replaced");
+}
+
+#[tokio::test]
+async fn no_call_waits_for_a_stream_of_a_server_that_allows_100() {
+    const CALLS: usize = 350;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/pay", listener.local_addr().unwrap());
+    let all_arrived = Arc::new(Barrier::new(CALLS));
+    let serve = async |socket, all_arrived: Arc<Barrier>| {
+        let mut builder = h2::server::Builder::new();
+        let handshake = builder.max_concurrent_streams(100).handshake(socket);
+        let mut connection = handshake.await.unwrap();
+        while let Some(Ok((request, respond))) = connection.accept().await {
+            let all_arrived = Arc::clone(&all_arrived);
+            tokio::spawn(async move {
+                all_arrived.wait().await;
+                echo(request, respond).await;
+            });
+        }
+    };
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(serve(socket, Arc::clone(&all_arrived)));
+        }
+    });
+    all_are_done(&handler(&url), CALLS, 2).await;
 }

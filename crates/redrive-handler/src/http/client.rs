@@ -53,12 +53,9 @@ pub(super) fn new(
     let max_age = spec.max_connection_age;
     Ok(match spec.protocol {
         HttpProtocol::Http1 => EndpointClient::Http1(Box::new(Http1::new(connector, max_age))),
-        HttpProtocol::Http2 => EndpointClient::Http2(Box::new(Http2::new(
-            connector,
-            spec.concurrency,
-            timeout,
-            max_age,
-        ))),
+        HttpProtocol::Http2 => {
+            EndpointClient::Http2(Box::new(Http2::new(connector, timeout, max_age)))
+        }
     })
 }
 

@@ -1,11 +1,14 @@
 //! The pool of HTTP/1.1 connections to one server.
 //!
 //! hyper-util's pool opens a connection for every call that finds none idle, and keeps opening it after another has become
-//! free. Such bursts overflow a short listen backlog (5 in Python's `http.server`), and the calls time out. This pool grows by
-//! a few connections at a time, and a waiting call takes whichever is available first.
+//! free. Such bursts overflow a short listen backlog (5 in Python's `http.server`), and the calls time out.
+//!
+//! This pool has only a few handshakes in progress, and a waiting call takes whichever connection is available first. A server
+//! with a full backlog completes no handshake, which stops the growth. Any other server sets the pace itself, so the engine does
+//! not take a wait in the pool for a queue in the handler.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -15,7 +18,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{HOST, HeaderMap, PROXY_AUTHORIZATION, SERVER};
 use hyper::{Response, StatusCode, Uri};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at};
 use tower::{BoxError, ServiceExt};
@@ -27,14 +30,22 @@ use crate::http::{CallLimits, not_sent, transport_failure, value};
 use redrive_core::failure::outcome::{Cause, Failure, INCOMPLETE_REQUEST};
 use redrive_core::record::class::Class;
 
-/// How many additional connections may wait for the server to accept them.
-const MAX_OPENING: usize = 4;
+/// How many additional connections may be in their handshake with a nearby server. They fit into a listen backlog of 5.
+const MIN_OPENING: u32 = 4;
 
-/// A connection counts as accepted at its first response, or after this.
-const ACCEPTED_AFTER: Duration = Duration::from_millis(100);
+/// The same for a distant server. A handshake takes a share of these permits.
+const MAX_OPENING: u32 = 256;
 
-/// A call waits for its turn no longer than this, nor than a tenth of its timeout. Then it connects anyway.
-const MAX_WAIT: Duration = Duration::from_millis(250);
+/// A distant server gets one more handshake at a time for each such part of a handshake's duration. At 4,000 a second, the
+/// round trips limit the growth no more than the CPU time of TLS does.
+const OPENING_INTERVAL_MICROS: u32 = 250;
+
+/// A handshake that takes longer than this lets the next one start.
+const STALLED_AFTER: Duration = Duration::from_millis(100);
+
+/// The most that a connection reads at once, and so the limit of a response's headers. By default, hyper's buffer grows from
+/// 8 kB to 400 kB with large responses, and the connection keeps it.
+const MAX_BUFFER: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct Http1 {
@@ -42,7 +53,9 @@ pub(super) struct Http1 {
     max_age: Option<Duration>,
     idle: Arc<Mutex<Idle>>,
     released: Notify,
-    opening: Arc<Semaphore>,
+    opening: Semaphore,
+    /// The duration of the fastest handshake so far, in microseconds.
+    fastest: Mutex<Option<u32>>,
 }
 
 #[derive(Debug, Default)]
@@ -61,19 +74,17 @@ struct Http1Connection {
     timer: Pin<Box<Sleep>>,
     task: AbortHandle,
     is_reused: bool,
-    /// Dropped at the first response, which lets the next connection open.
-    opening: Option<oneshot::Sender<()>>,
 }
 
 impl Http1 {
     pub(super) fn new(connector: Connector, max_age: Option<Duration>) -> Self {
-        let opening = Arc::new(Semaphore::new(MAX_OPENING));
         Self {
             connector,
             max_age,
             idle: Arc::default(),
             released: Notify::new(),
-            opening,
+            opening: Semaphore::new(usize::try_from(MAX_OPENING).unwrap_or_default()),
+            fastest: Mutex::default(),
         }
     }
 
@@ -163,7 +174,6 @@ impl Http1 {
         response: Response<Incoming>,
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
-        connection.opening = None;
         let proxy = self.connector.forwarder.as_ref();
         if let Some(detail) = proxy.and_then(|proxy| proxy.refused_login(&response)) {
             return Err(not_sent(detail));
@@ -226,8 +236,9 @@ impl Http1 {
                 Some(connection) => return Ok(connection),
                 None => None,
             },
-            permit = Arc::clone(&self.opening).acquire_owned() => permit.ok(),
-            () = async { sleep(MAX_WAIT.min(call_timeout / 10)).await } => None,
+            permit = self.opening.acquire_many(self.share_of_handshake()) => permit.ok(),
+            // The rest of the timeout is needed for the connection and the call.
+            () = async { sleep(call_timeout / 10).await } => None,
         };
         // A server with a full listen backlog drops the attempt, while it still serves the connections that it has.
         let fallback = async {
@@ -245,6 +256,12 @@ impl Http1 {
         }
     }
 
+    /// How many of the permits in `opening` a handshake takes.
+    fn share_of_handshake(&self) -> u32 {
+        let at_once = lock(&self.fastest).unwrap_or(0) / OPENING_INTERVAL_MICROS;
+        MAX_OPENING / at_once.clamp(MIN_OPENING, MAX_OPENING)
+    }
+
     /// Waits for an idle connection. `None` if that one is closed or too old.
     async fn next_idle(&self) -> Option<Http1Connection> {
         loop {
@@ -260,22 +277,25 @@ impl Http1 {
     async fn connect(
         &self,
         uri: &Uri,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<SemaphorePermit<'_>>,
     ) -> Result<Http1Connection, BoxError> {
-        let opening = permit.map(|permit| {
-            let (opening, accepted) = oneshot::channel();
-            tokio::spawn(async move {
-                let _ = timeout(ACCEPTED_AFTER, accepted).await;
-                drop(permit);
-            });
-            opening
-        });
-        let stream = self.connector.clone().oneshot(uri.clone()).await?;
+        let begun = Instant::now();
+        let mut connecting = pin!(self.connector.clone().oneshot(uri.clone()));
+        let in_time = timeout(STALLED_AFTER, &mut connecting).await;
+        drop(permit);
+        let stream = match in_time {
+            Ok(connected) => connected,
+            Err(_) => connecting.await,
+        }?;
+        let took = u32::try_from(begun.elapsed().as_micros()).unwrap_or(u32::MAX);
+        let fastest = lock(&self.fastest).map_or(took, |fastest| fastest.min(took));
+        *lock(&self.fastest) = Some(fastest);
         let evidence = stream.evidence.clone();
         let (sender, connection) = http1::Builder::new()
             // A response that cannot be parsed has an unknown outcome (RFC 9112, sections 5.1 and 5.2).
             .allow_obsolete_multiline_headers_in_responses(true)
             .allow_spaces_after_header_name_in_responses(true)
+            .max_buf_size(MAX_BUFFER)
             .handshake(stream)
             .await?;
         let task = tokio::spawn(connection).abort_handle();
@@ -286,7 +306,6 @@ impl Http1 {
             timer: Box::pin(sleep(Duration::ZERO)),
             task,
             is_reused: false,
-            opening,
         })
     }
 
@@ -345,6 +364,6 @@ async fn close_idle(idle: Weak<Mutex<Idle>>) {
     }
 }
 
-fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
-    idle.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

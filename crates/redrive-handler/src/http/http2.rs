@@ -1,4 +1,4 @@
-//! HTTP/2 calls on a shared connection. Requests that the server did not process are resent or
+//! HTTP/2 calls on shared connections. Requests that the server did not process are resent or
 //! reported as not sent.
 
 use std::pin::pin;
@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use hyper::http::Extensions;
 use hyper::rt::Executor;
 use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
-use hyper_util::client::legacy::{Builder, Error, ResponseFuture};
+use hyper_util::client::legacy::{Builder, Error};
 use hyper_util::rt::TokioTimer;
 use tokio::time::{Instant, timeout_at};
 
@@ -31,6 +31,11 @@ const MAX_ATTEMPTS: u8 = 3;
 /// one record must not break other calls.
 const LARGE_HEAD: usize = 8_000;
 
+/// The most calls on one connection. RFC 9113 recommends that a server allows at least 100 streams
+/// (section 6.5.2). A call that waits for a stream looks like a slow one, and has an unknown outcome at
+/// a GOAWAY. hyper already waits with the last stream that is allowed.
+const MAX_STREAMS: usize = 99;
+
 /// The connections to one server.
 #[derive(Debug)]
 pub(super) struct Http2 {
@@ -38,19 +43,22 @@ pub(super) struct Http2 {
     turns: OneAtATime,
     connector: Connector,
     max_age: Option<Duration>,
-    /// The one connection that calls share, and when it is replaced. Calls in flight finish on the old one.
-    shared: Mutex<(Pool, Option<Instant>)>,
+    /// A call takes the first that has room, so the others become idle when fewer are needed.
+    shared: Mutex<Vec<Arc<SharedConnection>>>,
     /// Opens a connection per request.
     dedicated: Pool,
 }
 
+/// Each call on it has a reference.
+#[derive(Debug)]
+struct SharedConnection {
+    pool: Pool,
+    /// When it is replaced. Calls in flight finish on it.
+    expires: Option<Instant>,
+}
+
 impl Http2 {
-    pub(super) fn new(
-        connector: Connector,
-        concurrency: usize,
-        timeout: Duration,
-        max_age: Option<Duration>,
-    ) -> Self {
+    pub(super) fn new(connector: Connector, timeout: Duration, max_age: Option<Duration>) -> Self {
         let turns = OneAtATime::default();
         let mut builder = Builder::new(turns.clone());
         builder.http2_only(true).timer(TokioTimer::new());
@@ -60,16 +68,15 @@ impl Http2 {
             .http2_keep_alive_interval(timeout)
             .http2_keep_alive_timeout(timeout);
         builder.http2_keep_alive_while_idle(true);
-        // Applies until the server announces its limit. A call that is waiting for a stream at a
-        // GOAWAY has an unknown outcome.
-        builder.http2_initial_max_send_streams(concurrency + 1);
-        let [shared, dedicated] = [1, 0].map(|kept| pool(builder.clone(), connector.clone(), kept));
+        // Applies until the server announces its limit.
+        builder.http2_initial_max_send_streams(MAX_STREAMS + 1);
+        let dedicated = pool(builder.clone(), connector.clone(), 0);
         Self {
             builder,
             turns,
             connector,
             max_age,
-            shared: Mutex::new((shared, expiry(max_age))),
+            shared: Mutex::default(),
             dedicated,
         }
     }
@@ -80,7 +87,9 @@ impl Http2 {
         request: impl Fn() -> HttpRequest,
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
-        let response = timeout_at(bounds.deadline, self.send(request, bounds.timeout / 2)).await;
+        let shared = self.take_stream();
+        let response = self.send(&shared.pool, request, bounds.timeout / 2);
+        let response = timeout_at(bounds.deadline, response).await;
         FullResponse::read(response.map_err(|_| bounds.timed_out())??, bounds).await
     }
 
@@ -88,6 +97,7 @@ impl Http2 {
     /// attempts in turn, so each has its own timeout, `to_connect`.
     async fn send(
         &self,
+        shared: &Pool,
         request: impl Fn() -> HttpRequest,
         to_connect: Duration,
     ) -> Result<Response<Incoming>, Failure> {
@@ -104,7 +114,7 @@ impl Http2 {
             let response = if head > LARGE_HEAD {
                 self.dedicated.request(request)
             } else {
-                self.on_shared(request)
+                shared.request(request)
             };
             let mut response = pin!(self.turns.run(response));
             let result = match tokio::time::timeout(to_connect, &mut response).await {
@@ -129,15 +139,21 @@ impl Http2 {
         }
     }
 
-    fn on_shared(&self, request: HttpRequest) -> ResponseFuture {
+    fn take_stream(&self) -> Arc<SharedConnection> {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if shared.1.is_some_and(|expires| expires <= Instant::now()) {
-            *shared = (
-                pool(self.builder.clone(), self.connector.clone(), 1),
-                expiry(self.max_age),
-            );
+        let now = Instant::now();
+        shared.retain(|connection| connection.expires.is_none_or(|expires| now < expires));
+        // One reference is that of the list.
+        let has_room = |connection: &&Arc<_>| Arc::strong_count(connection) <= MAX_STREAMS;
+        if let Some(connection) = shared.iter().find(has_room) {
+            return Arc::clone(connection);
         }
-        shared.0.request(request)
+        let added = Arc::new(SharedConnection {
+            pool: pool(self.builder.clone(), self.connector.clone(), 1),
+            expires: expiry(self.max_age),
+        });
+        shared.push(Arc::clone(&added));
+        added
     }
 }
 
