@@ -21,11 +21,12 @@ use tokio::time::Instant;
 
 use crate::http::client::{EndpointClient, HttpRequest};
 use crate::http::credentials::Recipients;
+use crate::http::echo::Sent;
 use crate::http::jobs::Jobs;
 use crate::http::outcome::ResponseReader;
 use crate::http::recording::Recording;
 use crate::http::request::RequestTemplate;
-use crate::http::response_body::FullResponse;
+use crate::http::response_body::{BodyUse, FullResponse};
 use crate::http::route_check::RouteCheck;
 use crate::http::routes::Routes;
 use crate::http::script::Script;
@@ -48,6 +49,7 @@ pub mod client;
 mod code;
 mod connection;
 mod credentials;
+mod echo;
 pub(crate) mod error_message;
 mod http1;
 mod http2;
@@ -91,6 +93,8 @@ pub(super) struct EndpointHandler {
     signer: Option<Signer>,
     timeout: Duration,
     max_response_size: usize,
+    /// Whether a code, a job's state or a recording can need any part of any response.
+    inspects_bodies: bool,
     reader: ResponseReader,
     verifier: Option<Verifier>,
     jobs: Jobs,
@@ -107,6 +111,7 @@ struct CallLimits {
     timeout: Duration,
     deadline: Instant,
     max_response_size: usize,
+    body_use: BodyUse,
 }
 
 impl EndpointHandler {
@@ -138,6 +143,7 @@ impl EndpointHandler {
             signer: Signer::new(&spec.signing_secrets)?,
             timeout: spec.timeout,
             max_response_size,
+            inspects_bodies: spec.code.is_some() || spec.accepted.is_some() || recording.is_some(),
             reader: ResponseReader::new(
                 pipeline,
                 spec.code.clone(),
@@ -160,6 +166,7 @@ impl EndpointHandler {
             timeout,
             deadline: Instant::now() + timeout,
             max_response_size: self.max_response_size,
+            body_use: BodyUse::ALL,
         }
     }
 
@@ -167,25 +174,23 @@ impl EndpointHandler {
     async fn send(
         &self,
         client: &EndpointClient,
-        timeout: Duration,
+        mut bounds: CallLimits,
         (url, records): (&Uri, impl Hash),
         request: impl Fn() -> HttpRequest,
     ) -> Result<FullResponse, Failure> {
         if !self.recipients.include(url) {
             let request = || self.recipients.strip(request(), &self.template);
-            return self.exchange(client, request, self.limits(timeout)).await;
+            return self.exchange(client, request, bounds).await;
         }
         let Some(token) = &self.token else {
-            return self
-                .call(client, &request, None, self.limits(timeout))
-                .await;
+            return self.call(client, &request, None, bounds).await;
         };
         // Pipelines can reach different services through one gateway.
         let id = CallId::new((self.template.uri(), url.authority()), records);
         // Waiting for a token does not count toward the timeout: the outcome would be unknown.
         let bearer = token.current().await.map_err(no_token)?;
-        let mut bounds = self.limits(timeout);
         let sent_at = Instant::now();
+        bounds.deadline = sent_at + bounds.timeout;
         let response = self
             .call(client, &request, Some(bearer.clone()), bounds)
             .await?;
@@ -227,7 +232,8 @@ impl EndpointHandler {
             request
         };
         let subject = (url, &delivery.envelope.origin);
-        self.send(client, timeout, subject, request).await
+        self.send(client, self.limits(timeout), subject, request)
+            .await
     }
 
     /// Sends a record. Returns a 2xx response with the URL of its request, or else the outcome.
@@ -250,7 +256,11 @@ impl EndpointHandler {
         body_part::select(part, delivery)?;
         let request = || self.template.request(method.clone(), url.clone(), delivery);
         let subject = (&url, &delivery.envelope.origin);
-        let sent = self.send(client, self.timeout, subject, request).await;
+        let mut bounds = self.limits(self.timeout);
+        if !self.inspects_bodies {
+            bounds.body_use = BodyUse::of_call(self.reader.output_mode, delivery);
+        }
+        let sent = self.send(client, bounds, subject, request).await;
         let mut failure = match sent {
             Ok(response) if response.status.is_success() => return Ok((response, url)),
             Ok(response) if route.is_some_and(|route| route.counts_as_success(response.status)) => {
@@ -287,7 +297,7 @@ impl EndpointHandler {
             .collect();
         let subject = (self.template.uri(), origins);
         let mut response = self
-            .send(&self.client, self.timeout, subject, request)
+            .send(&self.client, self.limits(self.timeout), subject, request)
             .await?;
         // The results are read, whatever `Accept-Encoding` the topology sets.
         response.decode(self.max_response_size);
@@ -350,13 +360,17 @@ impl Handler for EndpointHandler {
         {
             return Outcome::Failed(waits);
         }
-        let response = match self.execute(&mut delivery).await {
-            Ok((response, _)) => response,
+        let (response, url) = match self.execute(&mut delivery).await {
+            Ok(answered) => answered,
             Err(outcome) => return outcome,
+        };
+        let sent = || {
+            let request = self.template.request(Method::POST, url, &delivery);
+            Sent::new(&request, delivery.envelope.key.as_deref())
         };
         if let Some(jobs) = &self.undeclared_jobs
             && self.reader.failure_by_rule(&response).is_none()
-            && let Err(waits) = jobs.check_response(&delivery.envelope.origin, &response)
+            && let Err(waits) = jobs.check_response(&delivery.envelope.origin, &response, sent)
         {
             return Outcome::Failed(waits);
         }

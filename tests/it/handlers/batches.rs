@@ -384,3 +384,11 @@ async fn a_record_without_the_body_part_is_left_out_of_its_batch() {
         json!([1, [3]])
     );
 }
+
+#[tokio::test]
+async fn a_url_that_a_result_echoes_names_no_job() {
+    let result = |id| json!({"id": id, "status": 202, "source": "/shop/payments"});
+    let body = json!({"results": (["a", "b", "c"].map(result))}).to_string();
+    let outcomes = outcomes_with("", 202, &body).await.unwrap();
+    assert_eq!(outcomes, vec![Outcome::done(); 3]);
+}

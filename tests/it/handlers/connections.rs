@@ -256,17 +256,61 @@ async fn a_call_that_cannot_connect_takes_a_connection_that_has_become_free() {
 
 #[tokio::test]
 async fn a_burst_of_quick_calls_opens_only_a_few_connections_at_once() {
-    /// A call that has waited this long for a free connection opens its own.
-    const MAX_WAIT: Duration = Duration::from_millis(250);
+    /// After this time, a handshake no longer delays the next one.
+    const STALLED_AFTER: Duration = Duration::from_millis(100);
     let server = Server::start(|_| async { answer(204, &[], b"") }).await;
     let handler = writing(http(&server.url));
     let begun = tokio::time::Instant::now();
     let outcomes = join_all((0..64).map(|_| deliver(&handler, b"{}"))).await;
-    let were_quick = begun.elapsed() < MAX_WAIT;
+    let were_quick = begun.elapsed() < STALLED_AFTER;
     assert!(outcomes.iter().all(|outcome| *outcome == Outcome::done()));
     let first: BTreeSet<_> = server.seen()[..16]
         .iter()
         .map(|seen| seen.connection)
         .collect();
     assert!(first.len() < 16 || !were_quick, "{first:?}");
+}
+
+#[tokio::test]
+async fn a_large_body_that_is_not_needed_is_discarded() {
+    let server = Server::start(|seen| async move {
+        let status = if seen.body == b"{}" { 200 } else { 500 };
+        answer(status, &["content-type: text/plain"], &vec![b'x'; 500_000])
+    })
+    .await;
+    let handler = declared(&server.url, "");
+    assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
+    for (record, has_message) in [(1, false), (250_000, true)] {
+        let Outcome::Failed(failure) = deliver(&handler, &vec![b'x'; record]).await else {
+            panic!("done")
+        };
+        assert_eq!(failure.detail.contains("xxx"), has_message, "{record}");
+    }
+}
+
+mod soak {
+    use tokio::sync::Barrier;
+
+    use super::*;
+
+    /// It would take 10 s if each four connections waited for a response or 100 ms.
+    #[tokio::test]
+    async fn the_pool_grows_without_waiting_for_responses() {
+        const CALLS: usize = 400;
+        let all_arrived = Arc::new(Barrier::new(CALLS));
+        let server = Server::start(move |_| {
+            let all_arrived = Arc::clone(&all_arrived);
+            async move {
+                all_arrived.wait().await;
+                answer(204, &[], b"")
+            }
+        })
+        .await;
+        let handler = declared(&server.url, "handler.http.timeout = '2m'");
+        let begun = tokio::time::Instant::now();
+        let outcomes = join_all((0..CALLS).map(|_| deliver(&handler, b"{}"))).await;
+        let took = begun.elapsed();
+        assert!(outcomes.iter().all(|outcome| *outcome == Outcome::done()));
+        assert!(took < Duration::from_secs(3), "{took:?}");
+    }
 }

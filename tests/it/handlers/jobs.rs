@@ -14,7 +14,7 @@ use redrive_handler::AnyHandler;
 use redrive_handler::http::call_job;
 use redrive_testkit::repository_path;
 
-use super::place::{declared, deliver, delivery, envelope};
+use super::place::{self, declared, deliver, delivery, envelope};
 use super::server::{Server, answer, bytes};
 
 const ANY_SUCCESS: &str = "succeeded.status = ['2xx', 303]";
@@ -473,4 +473,52 @@ async fn with_only_the_path_each_listed_redirect_to_a_public_name_goes_to_the_ha
     let polled = call(&declared(&server.url, keys), Some(&server.url)).await;
     assert_eq!(summary(polled), "done");
     assert_eq!(server.seen().len(), 3);
+}
+
+#[tokio::test]
+async fn an_echo_of_the_request_names_no_job_but_a_new_url_beside_it_does() {
+    let site: &[u8] = br#"{"user":{"website":"https://a.example/me"}}"#;
+    let cases: [(&[u8], &str); _] = [
+        (site, r#"{"user":{"website":"https://a.example/me"}}"#),
+        (site, r#"{"got":[{"site":"https:\/\/a.example\/m\u0065"}]}"#),
+        (br#"{"path":"\/a\/b"}"#, r#""/a/b""#),
+        (br#"{"inner":"{\"path\":\"\\/a\"}"}"#, r#""/a""#),
+        (
+            br#"{"site":"https://a.example"}"#,
+            r#""https://a.example/""#,
+        ),
+        (br#"{"file":"/a b"}"#, r#""/a%20b""#),
+        (b"/a/b is full", r#""/a/b is full""#),
+        (b"<site>https://a.example</site>", r#""https://a.example""#),
+        (
+            b"site=https%3A%2F%2Fa.example&n=1",
+            r#""https://a.example""#,
+        ),
+        (b"\x02\x30/a/b\x32", r#""/a/b""#),
+        (b"\xff\xd8\xff", r#""/9j/""#),
+        (b"{}", r#"["/keys/1","/callbacks/1","/shop/payments"]"#),
+        (b"{}", r#"["/pay","/pay?a=1"]"#),
+        // The new URL is only a part of these.
+        (
+            br#"["/jobs/70","https://a.example/jobs/7"]"#,
+            r#""/jobs/70""#,
+        ),
+    ];
+    for (value, echo) in cases {
+        for (header, beside, waits) in [
+            ("x-callback-url: /callbacks/1", "null", false),
+            ("x-callback-url: /callbacks/1", r#""/jobs/7""#, true),
+            ("x-status-url: /jobs/7", "null", true),
+            ("location: /pay?a=1", "null", true),
+        ] {
+            let body = format!(r#"{{"echo":{echo},"beside":{beside}}}"#);
+            let server = Server::with_response(bytes(202, &[header], body.as_bytes())).await;
+            let keys = "handler.http.forward-headers = ['x-callback-url']";
+            let mut record = envelope(Some(value));
+            record.key = Some("/keys/1".into());
+            record.foreign = vec![place::header("x-callback-url", Some(b"/callbacks/1"))];
+            let outcome = declared(&server.url, keys).handle(delivery(record)).await;
+            assert_eq!(outcome != Outcome::done(), waits, "{header} {body}");
+        }
+    }
 }

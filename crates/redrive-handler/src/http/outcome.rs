@@ -37,7 +37,7 @@ pub(super) struct ResponseReader {
     /// The headers that rules name.
     named: BTreeSet<String>,
     success: InspectionDepth,
-    output_mode: OutputMode,
+    pub(super) output_mode: OutputMode,
     pub(super) output_format: OutputFormat,
 }
 

@@ -7,13 +7,57 @@ use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::http::response::Parts;
 use hyper::{Response, StatusCode, Version};
 use tokio::time::timeout_at;
 use tower::BoxError;
 
+use crate::Delivery;
 use crate::http::payload_headers::media_type;
 use crate::http::{CallLimits, outputs, transport_failure};
+use crate::passthrough::OutputMode;
 use redrive_core::failure::outcome::{Cause, Failure};
+
+/// Far more than a framework's error message with its stack trace.
+const ERROR_SIZE: usize = 64 << 10;
+
+/// The largest bodies that a call has a use for. A larger one is read and discarded, because thousands
+/// of calls may be in flight, and the memory budget counts only outputs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BodyUse {
+    success: usize,
+    error: usize,
+}
+
+impl BodyUse {
+    pub(super) const ALL: Self = Self {
+        success: usize::MAX,
+        error: usize::MAX,
+    };
+
+    /// For a call whose response is only an output or an error message.
+    pub(super) fn of_call(output_mode: OutputMode, delivery: &Delivery) -> Self {
+        Self {
+            success: match output_mode {
+                OutputMode::Written => usize::MAX,
+                OutputMode::Ignored => 0,
+            },
+            // An error may quote the record, with escapes.
+            error: ERROR_SIZE + 2 * delivery.body().map_or(0, Bytes::len),
+        }
+    }
+
+    fn largest(self, head: &Parts) -> usize {
+        if !head.status.is_success() {
+            self.error
+        } else if head.status == StatusCode::ACCEPTED || declares_outputs(&head.headers) {
+            // A 202 may name a job.
+            usize::MAX
+        } else {
+            self.success
+        }
+    }
+}
 
 /// A complete response.
 #[derive(Clone)]
@@ -28,7 +72,7 @@ pub(super) struct FullResponse {
 #[derive(Clone)]
 pub(super) enum ResponseBody {
     Whole(Bytes),
-    /// The body exceeds this limit. The rest was not read, so the connection is closed.
+    /// The body exceeds this limit. Beyond `max-response-size` it is not read, so the connection is closed.
     Longer(usize),
     /// Its content coding cannot be removed, for this reason.
     Undecodable(String),
@@ -44,7 +88,8 @@ impl FullResponse {
         let body = if incoming.is_end_stream() {
             ResponseBody::Whole(Bytes::new())
         } else {
-            let body = body(incoming, head.version, bounds.max_response_size);
+            let kept = bounds.body_use.largest(&head);
+            let body = body(incoming, head.version, kept, bounds.max_response_size);
             timeout_at(bounds.deadline, body)
                 .await
                 .map_err(|_| bounds.timed_out())?
@@ -68,11 +113,7 @@ impl FullResponse {
 
     /// Whether the body is a list of outputs.
     pub(super) fn has_outputs(&self) -> bool {
-        let declared = self
-            .headers
-            .get(CONTENT_TYPE)
-            .and_then(|value| value.to_str().ok());
-        declared.is_some_and(|text| media_type(text).eq_ignore_ascii_case(outputs::MEDIA_TYPE))
+        declares_outputs(&self.headers)
     }
 
     /// Removes content codings, the last one first (RFC 9110, section 8.4). `limit` applies to the result.
@@ -109,9 +150,18 @@ impl FullResponse {
     }
 }
 
+fn declares_outputs(headers: &HeaderMap) -> bool {
+    let declared = headers
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
+    declared.is_some_and(|text| media_type(text).eq_ignore_ascii_case(outputs::MEDIA_TYPE))
+}
+
+/// Reads up to `limit` bytes, and returns them unless there are more than `kept`.
 async fn body(
     mut incoming: Incoming,
     version: Version,
+    kept: usize,
     limit: usize,
 ) -> Result<ResponseBody, BoxError> {
     let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
@@ -120,19 +170,27 @@ async fn body(
     }
     // Copy even a single chunk, which would otherwise keep the connection's whole buffer alive
     // until the commit.
-    let mut all = Vec::with_capacity(expected);
+    let mut all = Vec::with_capacity(if expected > kept { 0 } else { expected });
+    let mut length = 0_usize;
     while let Some(frame) = incoming.frame().await {
         let piece = frame?.into_data().unwrap_or_default();
-        if all.len().saturating_add(piece.len()) > limit {
+        length = length.saturating_add(piece.len());
+        if length > limit {
             return Ok(ResponseBody::Longer(limit));
         }
-        all.extend_from_slice(&piece);
+        if length.max(expected) <= kept {
+            all.extend_from_slice(&piece);
+        }
     }
     // hyper treats a stream that is reset without an error as complete.
     if version == Version::HTTP_2 && !incoming.is_end_stream() {
         return Err("the stream was reset before the end of the response".into());
     }
-    Ok(ResponseBody::Whole(all.into()))
+    Ok(if length > kept {
+        ResponseBody::Longer(kept)
+    } else {
+        ResponseBody::Whole(all.into())
+    })
 }
 
 fn inflate(decoder: impl Read, limit: usize) -> io::Result<ResponseBody> {

@@ -3,13 +3,14 @@
 //! The response may be a result or a receipt, and only `accepted` says which. The engine offers a
 //! waiting record again and again, so this module remembers which ones were sent.
 
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
 use hyper::StatusCode;
-use hyper::header::HeaderName;
-use serde_json::Value;
+use hyper::header::LOCATION;
 
+use crate::http::echo::{Sent, strings_in};
 use crate::http::response_body::FullResponse;
 use redrive_core::failure::outcome::Failure;
 use redrive_core::failure::unsettled::Unsettled;
@@ -42,8 +43,9 @@ impl UndeclaredJobs {
         &self,
         record: &Origin,
         response: &FullResponse,
+        request: impl FnOnce() -> Sent,
     ) -> Result<(), Failure> {
-        if !names_job(response) {
+        if !names_job(response, request) {
             return Ok(());
         }
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -59,28 +61,30 @@ fn why() -> Unsettled {
     )
 }
 
-fn names_job(response: &FullResponse) -> bool {
-    let mut names = response.headers.keys().map(HeaderName::as_str);
-    if response.status != StatusCode::ACCEPTED {
-        return names.any(|name| JOB_HEADERS.contains(&name));
+/// Whether the response has an address that is no echo of the request.
+fn names_job(response: &FullResponse, request: impl FnOnce() -> Sent) -> bool {
+    let is_accepted = response.status == StatusCode::ACCEPTED;
+    let sent = LazyCell::new(request);
+    let in_headers = response.headers.iter().any(|(name, value)| {
+        let ends_with = |end: &&str| name.as_str().ends_with(end);
+        let is_address = JOB_HEADERS.contains(&name.as_str())
+            || is_accepted && ["location", "url", "uri"].iter().any(ends_with);
+        if !is_address {
+            return false;
+        }
+        let address = String::from_utf8_lossy(value.as_bytes());
+        // A service may ask for polls of the resource that the request has changed.
+        name == LOCATION && sent.is_target(&address) || !sent.contains(&address)
+    });
+    if in_headers || !is_accepted {
+        return in_headers;
     }
-    let is_address = |name: &str| {
-        ["location", "url", "uri"]
+    // Services agree on no name for the field.
+    let is_url = |text: &str| {
+        ["/", "http://", "https://"]
             .iter()
-            .any(|end| name.ends_with(end))
+            .any(|start| text.starts_with(start))
     };
-    names.any(|name| JOB_HEADERS.contains(&name) || is_address(name))
-        || serde_json::from_slice(without_bom(response.bytes())).is_ok_and(|body| has_url(&body))
-}
-
-/// Whether there is a URL or an absolute path at any depth. Services agree on no name for the field.
-fn has_url(json: &Value) -> bool {
-    match json {
-        Value::String(text) => ["/", "http://", "https://"]
-            .iter()
-            .any(|start| text.starts_with(start)),
-        Value::Array(items) => items.iter().any(has_url),
-        Value::Object(fields) => fields.values().any(has_url),
-        Value::Null | Value::Bool(_) | Value::Number(_) => false,
-    }
+    let body = serde_json::from_slice(without_bom(response.bytes())).unwrap_or_default();
+    strings_in(body).any(|text| is_url(&text) && !sent.contains(&text))
 }
