@@ -23,6 +23,7 @@ use self::quickstart::{Quickstart, RETRY_SCHEDULE, let_pass};
 use crate::process::eventually;
 use crate::size;
 use crate::stopwatch::Stopwatch;
+use crate::templates::project::Project;
 
 /// Time per call in the backlog scenarios.
 const SLOW: Duration = Duration::from_millis(100);
@@ -57,6 +58,37 @@ fn a_handler_that_starts_listening_after_the_retry_schedule_gets_every_record() 
     let_pass(Duration::from_secs(late));
     app.start();
     pipeline.assert_one_result_each([worker]);
+}
+
+#[test]
+fn the_starter_handler_for_fastapi_drains_a_backlog_without_a_timeout() {
+    starter_drains_a_backlog("python", ".venv");
+}
+
+#[test]
+fn the_starter_handler_for_express_drains_a_backlog_without_a_timeout() {
+    starter_drains_a_backlog("node", "node_modules");
+}
+
+fn starter_drains_a_backlog(language: &str, packages: &str) {
+    const RECORDS: usize = 5_000;
+    let project = Project::init(language);
+    project.link_installed(packages);
+    let handler = project.start();
+    let url = format!("http://127.0.0.1:{}/orders", handler.port());
+    let pipeline = Quickstart::readme(&url).create();
+    pipeline.send(RECORDS);
+    let worker = pipeline.run(0);
+    // Each order is a write to SQLite, so a slow disk takes longer than one wait allows.
+    for done in (0..=RECORDS).step_by(1_000) {
+        eventually("more orders are done", || pipeline.fates() >= done);
+    }
+    let timed_out = worker.calls("timed-out");
+    println!("{language}: {} calls failed", worker.failed_calls());
+    worker.stop();
+    // The starter handlers reject the id 0.
+    let rejected = pipeline.dead_letters().len();
+    assert_eq!((timed_out, rejected), (0, 1));
 }
 
 fn run(framework: Framework, always: Scenario, others: [Scenario; 2]) {

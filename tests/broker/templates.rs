@@ -3,7 +3,7 @@
 //! Python and Node.js run with the packages of `tests/third-party/frameworks`. The soak installs each
 //! project's own dependencies.
 
-mod project;
+pub(crate) mod project;
 
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};

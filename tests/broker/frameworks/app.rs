@@ -34,7 +34,7 @@ pub(super) enum Framework {
 }
 
 impl Framework {
-    /// How many calls the server handles at once, up to redrive's default `concurrency`.
+    /// How many calls the server handles at once, up to 64.
     pub(super) const fn parallel_calls(self) -> usize {
         match self {
             Self::Express | Self::ExpressFailing | Self::ExpressRest | Self::HttpServer => 64,

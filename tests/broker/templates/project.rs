@@ -15,12 +15,12 @@ use crate::process::eventually;
 
 const DEV: &str = "redrive dev -f topology.toml -- ";
 
-pub(super) struct Project {
+pub(crate) struct Project {
     dir: TempDir,
 }
 
 impl Project {
-    pub(super) fn init(language: &str) -> Self {
+    pub(crate) fn init(language: &str) -> Self {
         let dir = TempDir::new().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
         succeed(command.args(["init", "--lang", language]).arg(dir.path()));
@@ -32,7 +32,7 @@ impl Project {
     }
 
     /// Uses a directory of installed packages from `tests/third-party/frameworks` instead of [`Self::install`].
-    pub(super) fn link_installed(&self, name: &str) {
+    pub(crate) fn link_installed(&self, name: &str) {
         let installed = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("tests/third-party/frameworks")
             .join(name);
@@ -81,7 +81,7 @@ impl Project {
     }
 
     /// Starts the handler on a free port and waits until it listens.
-    pub(super) fn start(&self) -> Handler {
+    pub(crate) fn start(&self) -> Handler {
         let reserved = port::reserve(Ipv4Addr::LOCALHOST);
         let address = reserved.local_addr().unwrap();
         let port = address.port().to_string();
@@ -125,14 +125,14 @@ impl Project {
 
 /// A running handler. Its process group is killed on drop, because npm, Go and Maven start the
 /// server as a child.
-pub(super) struct Handler {
+pub(crate) struct Handler {
     process: Process,
     /// Bound but never listening, so that no other test gets the port while the server starts.
     reserved: TcpSocket,
 }
 
 impl Handler {
-    pub(super) fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.reserved.local_addr().unwrap().port()
     }
 }
