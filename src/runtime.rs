@@ -131,6 +131,7 @@ pub(crate) fn run_with(
         adjust_to_cluster(pipeline, &verified);
         pipeline.policy.memory_bytes = Some(memory.engine());
     }
+    open_files::limit_concurrency(&mut pipelines, verified.brokers);
     let mut reporters = reporters(&pipelines, &metrics, &health, clock).into_iter();
 
     let mut workers = Vec::new();

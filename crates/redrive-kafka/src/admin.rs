@@ -88,6 +88,8 @@ pub struct Verified {
     pub pipelines: BTreeMap<String, VerifiedPipeline>,
     /// The names of all topics that the principal may describe.
     pub topics: BTreeSet<String>,
+    /// The number of brokers in the cluster.
+    pub brokers: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -398,6 +400,7 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         found,
         drained,
         listed,
+        broker_count,
     } = inspection;
     if !plan.only_grows() {
         let raises = plan.raises().iter().filter(|raise| raise.is_required);
@@ -450,6 +453,7 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         warnings: startup_warnings(&plan, &found),
         pipelines,
         topics: listed,
+        brokers: broker_count,
     })
 }
 
@@ -518,6 +522,7 @@ struct ClusterInspection {
     found: TopicDescriptions,
     drained: Drained,
     listed: BTreeSet<String>,
+    broker_count: usize,
 }
 
 /// Builds the plan and validates each change with the brokers.
@@ -567,6 +572,7 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
         found,
         drained,
         listed,
+        broker_count: listing.brokers().len(),
     })
 }
 

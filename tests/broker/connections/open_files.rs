@@ -2,20 +2,28 @@
 
 use std::net::TcpStream;
 use std::process::Command;
+use std::time::Duration;
 
 use super::secured::file_with;
 use crate::binary::{Binary, CapturedLog};
+use crate::fixture::{TestPipeline, runtime};
 use crate::probe::Probes;
 use crate::process::eventually;
+use crate::server::{Server, answer};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 const ANY_PORT: &str = "127.0.0.1:0";
 
 fn run_under(limit: &str, listen: &str) -> (TopologyBuilder, Binary, CapturedLog) {
+    let draft = TopologyBuilder::new(Kafka::shared(), 1).listen(listen);
+    draft.create(Kafka::shared());
+    let (process, log) = start_under(limit, &draft);
+    (draft, process, log)
+}
+
+fn start_under(limit: &str, draft: &TopologyBuilder) -> (Binary, CapturedLog) {
     let kafka = Kafka::shared();
-    let draft = TopologyBuilder::new(kafka, 1).listen(listen);
-    draft.create(kafka);
     let file = file_with(&draft.text(kafka));
     let (log, stderr) = CapturedLog::capture();
     let mut shell = Command::new("sh");
@@ -24,7 +32,7 @@ fn run_under(limit: &str, listen: &str) -> (TopologyBuilder, Binary, CapturedLog
         .arg(env!("CARGO_BIN_EXE_redrive"))
         .env("REDRIVE_TOPOLOGY", file.path())
         .stderr(stderr);
-    (draft, Binary::spawn(&mut shell, Some(file)), log)
+    (Binary::spawn(&mut shell, Some(file)), log)
 }
 
 #[test]
@@ -62,4 +70,30 @@ fn a_limit_that_is_reached_later_is_logged() {
     eventually("the log names the limit", || {
         log.contents().contains("open file limit reached")
     });
+}
+
+#[test]
+fn a_backlog_for_a_slow_handler_stays_within_a_limit_of_1024() {
+    let server = runtime().block_on(Server::start(|_| async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        answer(200, &[], b"done")
+    }));
+    let probes = Probes::on_free_port();
+    let draft = TopologyBuilder::new(Kafka::shared(), 6)
+        .http(&server.url)
+        .handler_key("concurrency = 10000");
+    let test = TestPipeline::of(&draft.listen(probes.address()));
+    test.send_words(20_000, |_| "order");
+    let (process, log) = start_under("-n 1024", &test.draft);
+    let mut most = 0;
+    eventually("the backlog is handled", || {
+        let files = std::fs::read_dir(format!("/proc/{}/fd", process.id()));
+        most = most.max(files.unwrap().count());
+        test.is_drained()
+    });
+    println!("the process had up to {most} open files");
+    assert_eq!(process.end().code(), Some(0));
+    let log = log.contents();
+    assert!(most < 1024 && !log.contains("open file"), "{most} {log}");
+    assert_eq!(server.seen().len(), 20_000);
 }
