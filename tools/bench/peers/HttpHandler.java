@@ -12,7 +12,7 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 
 /** Calls a job's handler over persistent connections. */
 public final class HttpHandler implements AutoCloseable {
-    /** The default of redrive's {@code handler.http.concurrency}. */
+    /** The {@code handler.http.concurrency} that redrive has beside the peers. */
     static final int CONCURRENCY = 64;
 
     private final URI url;

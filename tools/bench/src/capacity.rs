@@ -76,6 +76,7 @@ fn drive(stage: &Bench, pool: Pool, records: u32) -> Result<Run> {
         &Shape {
             url,
             timeout: Some("2s"),
+            concurrency: None,
             ..Shape::default()
         },
     )?;

@@ -10,6 +10,7 @@ mod broker;
 mod capacity;
 mod check;
 mod command;
+mod concurrency;
 mod console;
 mod dead_letters;
 mod distant;
@@ -80,7 +81,7 @@ struct Options {
     /// Records of W1. Other loads are parts of it, and timed runs are shorter with fewer.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=20_000_000))]
     records: u32,
-    /// Durations and record counts of http-latency, instructions, tail, peers-tail, hot-key, drain, zipf, idle, sources-at-rest and memory, in percent. The targets assume 100.
+    /// Durations and record counts of http-latency, instructions, tail, peers-tail, hot-key, drain, zipf, idle, sources-at-rest, concurrency and memory, in percent. The targets assume 100.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100))]
     size: u32,
     /// Runs each benchmark with these kinds of value. The default is json, and all for peers-defaults.
@@ -184,6 +185,8 @@ enum Part {
     SourcesAtRest,
     /// HTTP handlers that can do 10, 200 and 5,000 records per second.
     Capacity,
+    /// The default concurrency limit beside the best fixed one, with calls of 20 and 200 ms, and with 1,024 open files.
+    Concurrency,
     /// How late waiting records are handled.
     Lateness,
     /// What `guard = "latest"` costs.
@@ -272,6 +275,7 @@ impl Part {
                 | Self::Distant
                 | Self::Idle
                 | Self::Capacity
+                | Self::Concurrency
                 | Self::Instructions
                 | Self::Scenarios
                 | Self::Interfaces
@@ -426,6 +430,7 @@ fn measure(
             tell(sources::footprint(stage)?);
         }
         Part::Capacity => tell(capacity::of_handlers(stage)?),
+        Part::Concurrency => concurrency::beside_fixed(stage, tell)?,
         Part::Lateness => tell(lateness::of_waiting(stage)?),
         Part::Guard => tell(throughput::guarded(stage)?),
         Part::GuardKeys => tell(guard_keys::throughput(stage)?),

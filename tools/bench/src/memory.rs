@@ -73,6 +73,7 @@ fn run(stage: &Bench, plan: &Plan, source: &Topic<'_>) -> Result<Run> {
     let output = stage.topic(source.partitions)?;
     let shape = Shape {
         memory_budget_mib: Some(BUDGET_MIB),
+        concurrency: None,
         ..endpoint.shape()
     };
     stage.declare(source, &output, &shape)?;

@@ -24,6 +24,7 @@ use crate::peer::Jvms;
 use crate::probe::Probes;
 use crate::process::{Measured, now};
 use crate::report::Figure;
+use crate::timed_endpoint::CONCURRENCY;
 use crate::value::Values;
 use redrive_registry_testkit::Stub;
 
@@ -107,6 +108,8 @@ pub(crate) struct Shape {
     pub(crate) url: Option<String>,
     /// The timeout of HTTP calls.
     pub(crate) timeout: Option<&'static str>,
+    /// The value of `handler.http.concurrency`.
+    pub(crate) concurrency: Option<u32>,
     /// Whether HTTP calls carry batches, with the default limits.
     pub(crate) batch: bool,
     /// Keys with this prefix fail their first attempt.
@@ -137,6 +140,7 @@ impl Default for Shape {
         Self {
             url: None,
             timeout: None,
+            concurrency: Some(CONCURRENCY),
             batch: false,
             failing: None,
             tiers: vec!["1s".to_owned()],
@@ -172,11 +176,19 @@ impl Shape {
         }
     }
 
-    /// The key and value that follow `handler.`.
+    /// The text that follows `handler.`.
     fn handler_setting(&self) -> String {
         match (&self.url, self.failing) {
-            (Some(url), _) if self.batch => format!("http = {{ url = {url:?}, batch = {{}} }}"),
-            (Some(url), _) => format!("http.url = {url:?}"),
+            (Some(url), _) => {
+                let mut keys = format!("http.url = {url:?}");
+                if self.batch {
+                    keys += "\nhandler.http.batch = {}";
+                }
+                if let Some(calls) = self.concurrency {
+                    keys += &format!("\nhandler.http.concurrency = {calls}");
+                }
+                keys
+            }
             (None, Some(keys)) => {
                 format!(
                     "passthrough.fail = [{{ key-prefix = {keys:?}, attempts = 1, reason = {REASON:?} }}]"

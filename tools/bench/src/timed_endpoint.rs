@@ -18,7 +18,7 @@ use crate::planned::{self, Plan};
 use crate::process::{EMITTED, Measured, now};
 use crate::stage::{Bench, Shape, Topic};
 
-/// The default of `handler.http.concurrency`.
+/// The most calls in flight of redrive, its peers and the bare loops, unless a benchmark says otherwise.
 pub(crate) const CONCURRENCY: u32 = 64;
 
 /// A handler for one run. It stops accepting connections on drop.

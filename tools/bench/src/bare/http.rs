@@ -18,7 +18,7 @@ use crate::load;
 use crate::stage::{Bench, Topic};
 use crate::value::Values;
 
-// The defaults of `handler.http`.
+// As in the topologies that it is compared with.
 const CONCURRENCY: u16 = 64;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
