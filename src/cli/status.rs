@@ -14,6 +14,7 @@ use crate::cli::output::prefixed;
 use crate::cli::tenants;
 use redrive_core::config::limits::Share;
 use redrive_core::worker::gauge;
+use redrive_ops::lag::estimate;
 use redrive_ops::lag::report::{Calls, PipelineLag, StaleDrops};
 use redrive_ops::lag::state::span;
 use redrive_ops::lag::task_list::named;
@@ -95,6 +96,9 @@ fn lines(lag: &PipelineLag, file: FileFlag<'_>) -> Vec<String> {
             text.extend(value.map(|value| format!("  {} {value}", field.label)));
         }
         line("worker", text);
+        if let Some(bound) = &worker.concurrency_bound {
+            line("", estimate::explain(bound).to_owned());
+        }
         line("", used(&worker.calls));
         if let Some(hung) = worker.hung {
             let age = span(hung.oldest_seconds);

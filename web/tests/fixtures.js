@@ -79,7 +79,7 @@ function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [
     timeline: SPANS.map((within_seconds, place) => ({ within_seconds, records: Math.ceil(upcoming[place]) })),
     workers: [0, 1, 2].map(instance => ({
       name: `${instance}/0`, tasks: tasks.filter(task => task % 3 === instance), breaker, open, since: open ? NOW - 95_000 : null,
-      host: 'shop-0', breaker_off: off, concurrency_limit: 48, hung: null, ...calls(1000, rates[1] / 2.7),
+      host: 'shop-0', breaker_off: off, health: 'up', concurrency_limit: 48, concurrency_bound: 'demand', hung: null, ...calls(1000, rates[1] / 2.7),
     })),
     together: calls(3000, rates[1] / 0.9), losses: [], paused: [], blocked: [], restoring: [], growing: [], on_trial: [], wait_reasons: {}, stopped_keys: null,
     rate_per_second: rates[1], error_share: rates[1] ? 0.021 : null, departed_workers: [], ...rest,

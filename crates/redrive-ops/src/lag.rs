@@ -3,7 +3,7 @@
 //!
 //! `collector` fetches offsets and worker heartbeats. The pure `tracker` turns them into the
 //! `report` that every interface shows. `spans` computes the counts, `trend` the forecast, and `calls`
-//! the failures.
+//! the failures. `estimate` has the workers' view of their handler.
 //! `sources` adds the records that are not copied to the input topic yet, and `jobs` the open jobs.
 //! `retries` turns the offsets of tiers into records. `stops` has the keys that dead letters have stopped.
 //! `parties` finds who fails, `memory` keeps that between reports, and `problems` finds what is wrong.
@@ -19,11 +19,11 @@ pub mod collector;
 pub(crate) mod consumer;
 pub mod dead_letters;
 mod deferred;
+pub mod estimate;
 mod exposition;
 pub mod heartbeat;
 pub(crate) mod history;
 pub mod jobs;
-mod latency;
 pub mod memory;
 pub mod monitor;
 pub mod parties;

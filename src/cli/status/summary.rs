@@ -1,9 +1,10 @@
-//! The short form of `redrive status`: each pipeline's state and waiting records.
+//! The short form of `redrive status`: each pipeline's state, waiting records and concurrency limit.
 
 use super::{labelled, task_phases};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::{report, stops, table};
 use crate::cli::tenants;
+use redrive_ops::lag::estimate;
 use redrive_ops::lag::report::PipelineLag;
 
 pub(super) fn pipelines(all: &[PipelineLag], file: FileFlag<'_>) -> Vec<String> {
@@ -23,10 +24,12 @@ pub(super) fn pipelines(all: &[PipelineLag], file: FileFlag<'_>) -> Vec<String> 
     let mut lines = Vec::new();
     for lag in all {
         lines.push(line(lag));
+        let limits = estimate::limits(lag);
         let below = stops::lines(lag, file)
             .into_iter()
             .chain(tenants::totals(lag))
             .chain(table::waits(lag))
+            .chain(limits.iter().map(|limit| labelled("limit", limit)))
             .chain(task_phases(lag).map(|(label, text)| labelled(label, &text)));
         lines.extend(below.map(|line| format!("  {line}")));
     }
@@ -36,6 +39,7 @@ pub(super) fn pipelines(all: &[PipelineLag], file: FileFlag<'_>) -> Vec<String> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redrive_ops::lag::report::WorkerReport;
 
     #[test]
     fn each_pipeline_has_one_line_with_its_rate_and_errors() {
@@ -59,6 +63,20 @@ mod tests {
         };
         let lines = pipelines(&[lag], FileFlag::default());
         assert!(lines[1].starts_with("  growing    tasks 0-2: keys still have to move"));
+    }
+
+    #[test]
+    fn a_line_has_the_concurrency_limit_and_its_cause() {
+        let stored = r#"{"concurrency_limit":12,"concurrency_bound":"capacity"}"#;
+        let heartbeat = serde_json::from_str(stored).unwrap();
+        let lag = PipelineLag {
+            workers: vec![WorkerReport::new("0/0", vec![0], &heartbeat)],
+            ..PipelineLag::default()
+        };
+        let lines = pipelines(&[lag], FileFlag::default());
+        assert!(
+            lines[1].starts_with("  limit      12 calls at a time: more calls would only queue")
+        );
     }
 
     #[test]

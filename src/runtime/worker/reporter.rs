@@ -195,7 +195,7 @@ impl Reporter {
     /// Adds what the engine does not know to a heartbeat: recent calls, stale records, data warnings,
     /// errors and the causes of blocking. Removes tasks that have just closed.
     pub(crate) fn complete(&self, heartbeat: &mut Heartbeat) {
-        heartbeat.recent = Some(
+        heartbeat.set_calls(
             self.calls
                 .summary(self.telemetry.handler_url(), self.clock.mono()),
         );

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::lag::heartbeat::{CallSummary, FailureSummary};
-use crate::lag::latency::LatencyHistory;
 use crate::lag::parties::burst::BurstHistory;
 use crate::lag::report::{HungCalls, RecentCalls, RecentFailure};
 use redrive_core::record::class::Class;
@@ -46,7 +45,6 @@ pub struct CallHistory {
     /// The latest failure that is not retried. It explains dead letters long after other failures.
     rejection: Option<KeptFailure>,
     bursts: BurstHistory,
-    latency: LatencyHistory,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +81,6 @@ impl CallHistory {
         self.succeeded_at = (succeeded > 0).then_some(now).or(self.succeeded_at);
         self.uncalled.retain(|(at, _)| now.since(*at) < WINDOW);
         self.uncalled.push_back((now, counts.uncalled));
-        self.latency.record(counts.times, now);
         let kept = counts
             .failed
             .into_iter()
@@ -138,7 +135,7 @@ impl CallHistory {
             age: self.samples.back().map(|last| age(last.at)),
             failures: failures.iter().take(MAX_KINDS).map(summary).collect(),
             bursts: self.bursts.summary(url, now),
-            latency: self.latency.summary(now),
+            latency: None,
             success_age: self.succeeded_at.map(age),
             rejection: self.rejection.as_ref().map(summary),
         }
@@ -154,8 +151,8 @@ pub(super) fn long_call(timeout: Duration) -> Duration {
     }
 }
 
-/// Summarises the ages of a worker's running calls. `slots` is the configured concurrency, because
-/// the adaptive limit grows past hung calls.
+/// Summarises the ages of a worker's running calls. `slots` is the ceiling of the concurrency limit,
+/// because hung calls do not count against the adaptive limit below it.
 pub fn hung_calls(
     ages: impl Iterator<Item = Duration>,
     slots: Option<usize>,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 use crate::lag::calls::millis;
-use crate::lag::latency::LatencySummary;
+use crate::lag::estimate::{self, LatencySummary};
 use crate::lag::memory::Memory;
 use crate::lag::parties::PartySummary;
 use crate::lag::stops::StopSummary;
@@ -21,6 +21,7 @@ use redrive_core::config::limits::Share;
 use redrive_core::state::Pause;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::breaker::BreakerState;
+use redrive_core::worker::estimate::HandlerHealth;
 use redrive_core::worker::gauge::{self, Gauges};
 use redrive_core::worker::status::Stats;
 use redrive_telemetry::latency::Durations;
@@ -44,8 +45,15 @@ pub struct Heartbeat {
     /// Whether a circuit breaker is configured.
     pub has_breaker: Option<bool>,
     pub since: Option<i64>,
+    /// The name of a [`HandlerHealth`]. Releases up to 0.6.0 write and read only `outage`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub health: String,
+    /// Whether the health is [`HandlerHealth::Failing`].
     #[serde(skip_serializing_if = "is_default")]
     pub outage: bool,
+    /// The name of a [`Bound`](redrive_core::worker::estimate::Bound).
+    #[serde(skip_serializing_if = "is_default")]
+    pub concurrency_bound: Option<String>,
     pub calls: Calls,
     #[serde(flatten)]
     pub gauges: Gauges,
@@ -133,7 +141,12 @@ pub struct WorkerReport {
     /// Whether no circuit breaker is configured. `breaker` is then `closed`.
     pub breaker_off: bool,
     pub since: Option<i64>,
-    /// Present if so many calls in a row have failed that the worker exhausts no record.
+    /// How its latest calls for different keys have ended: `up`, `doubtful` (a few, of which most fail),
+    /// `rejecting` (most fail permanently) or `failing`.
+    #[serde(serialize_with = "estimate::serialize_health")]
+    #[schema(value_type = String)]
+    pub health: HandlerHealth,
+    /// Present if `health` is `failing`.
     #[serde(skip_serializing_if = "is_default")]
     #[schema(required = false)]
     pub outage: bool,
@@ -141,6 +154,9 @@ pub struct WorkerReport {
     #[serde(flatten, serialize_with = "serialize_reported")]
     #[schema(ignore)]
     pub gauges: Gauges,
+    /// What keeps `concurrency_limit` from rising: `demand`, `capacity`, `rejections`, `concurrency`,
+    /// `window`, `memory` or `open-files`. `None` unless the worker reports it.
+    pub concurrency_bound: Option<String>,
     /// `None` unless the worker reports hung calls.
     pub hung: Option<HungCalls>,
     #[serde(flatten)]
@@ -148,10 +164,18 @@ pub struct WorkerReport {
     /// With the time of the heartbeat.
     #[serde(skip)]
     pub(super) totals: Option<(i64, Totals)>,
+    /// See [`CallSummary::age`].
+    #[serde(skip)]
+    pub(super) call_age: Option<u64>,
 }
 
 impl WorkerReport {
-    pub(super) fn new(name: &str, tasks: Vec<i32>, heartbeat: &Heartbeat) -> Self {
+    pub fn new(name: &str, tasks: Vec<i32>, heartbeat: &Heartbeat) -> Self {
+        let health = if heartbeat.outage {
+            HandlerHealth::Failing
+        } else {
+            estimate::health_named(&heartbeat.health).unwrap_or_default()
+        };
         Self {
             name: name.to_owned(),
             host: heartbeat.host.clone(),
@@ -162,11 +186,14 @@ impl WorkerReport {
             breaker_off: heartbeat.has_breaker == Some(false)
                 && heartbeat.breaker == BreakerState::Closed.as_str(),
             since: heartbeat.since,
+            health,
             outage: heartbeat.outage,
             gauges: heartbeat.gauges,
+            concurrency_bound: heartbeat.concurrency_bound.clone(),
             hung: heartbeat.hung,
             calls: heartbeat.calls.clone(),
             totals: Some(heartbeat.at).zip(heartbeat.totals.clone()),
+            call_age: heartbeat.recent.as_ref().and_then(|recent| recent.age),
         }
     }
 }
@@ -210,18 +237,30 @@ impl From<&Stats> for Heartbeat {
             let per_second = *status.recent.of(share);
             (share.as_str().to_owned(), ShareUsage { calls, per_second })
         };
+        let handler = status.handler;
+        let mut gauges = stats.gauges;
+        gauges.concurrency_limit = handler
+            .limit
+            .map(|limit| limit.calls)
+            .or(gauges.concurrency_limit);
         Self {
             breaker: status.breaker.as_str().to_owned(),
             open: status.breaker.is_open(),
             has_breaker: stats.gauges.breaker_configured.map(|value| value != 0),
             since: status.since.map(Timestamp::as_millis),
-            outage: status.has_outage,
+            health: estimate::health_name(handler.health).to_owned(),
+            outage: handler.health == HandlerHealth::Failing,
+            concurrency_bound: handler.limit.map(|limit| limit.bound.as_str().to_owned()),
+            recent: Some(CallSummary {
+                latency: handler.latency.map(LatencySummary::from),
+                ..CallSummary::default()
+            }),
             calls: Calls {
                 rate: status.rate,
                 tokens: status.rate.and(Some(status.tokens)),
                 shares: Share::ALL.map(used).into(),
             },
-            gauges: stats.gauges,
+            gauges,
             wait_reasons: wait_reasons::named(&stats.waiting),
             stopped_keys: StopSummary::from(&stats.stopped),
             ..Self::default()
@@ -254,6 +293,7 @@ pub struct CallSummary {
     /// The latest bursts of such failures.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) bursts: Vec<super::parties::burst::Burst>,
+    /// From the worker's estimate, not from its history.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) latency: Option<LatencySummary>,
 }
@@ -420,6 +460,12 @@ impl TaskHeartbeat {
 }
 
 impl Heartbeat {
+    /// Adds the summary of the worker's call history. The latency stays that of its estimate.
+    pub fn set_calls(&mut self, calls: CallSummary) {
+        let latency = self.recent.as_ref().and_then(|recent| recent.latency);
+        self.recent = Some(CallSummary { latency, ..calls });
+    }
+
     /// Whether the task is neither paused, blocked nor stopped by the circuit breaker.
     pub(crate) fn works_on(&self, task: &TaskHeartbeat) -> bool {
         !self.open && self.blocked.is_empty() && task.blocked.is_empty() && task.pause.is_none()

@@ -8,8 +8,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::lag::calls::sum;
 use crate::lag::consumer::Concern;
 use crate::lag::dead_letters::{self, Reasons};
+use crate::lag::estimate::LatencySummary;
 use crate::lag::heartbeat::{FailureSummary, Heartbeat};
-use crate::lag::latency::LatencySummary;
 use crate::lag::memory::Memory;
 use crate::lag::problems::Severity;
 use crate::lag::report::{PipelineLag, RecentFailure};
@@ -152,7 +152,7 @@ pub struct Evidence {
     pub(super) delays_hold_keys: bool,
     /// The delay of the first tier, if records wait behind a retry.
     pub(super) first_retry: Option<Duration>,
-    /// Set if most calls fail.
+    /// Set if most calls or polls fail, or if records become dead letters without a call.
     pub(super) most_fail: Option<Severity>,
     pub(super) concerns: Vec<Concern>,
     pub(super) data_warnings: BTreeSet<String>,

@@ -158,7 +158,7 @@ pub struct PipelineLag {
     pub rate_per_second: Option<f64>,
     /// The share of `recent_calls` that failed, from 0 to 1. `None` if there are none.
     pub error_share: Option<f64>,
-    /// The typical duration of a successful call in the last 20 seconds, for the slowest worker.
+    /// The typical duration of a successful call, as the slowest worker estimates it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latency_seconds: Option<f64>,
     #[serde(skip)]

@@ -16,6 +16,7 @@ mod cases;
 mod causes;
 mod deferred;
 mod diagnosis;
+mod estimates;
 mod failures;
 mod finished;
 mod jobs;

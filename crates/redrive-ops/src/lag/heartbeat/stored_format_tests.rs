@@ -7,6 +7,7 @@ use crate::baseline::{includes, records};
 use crate::lag::history::Histories;
 use crate::lag::report::{Lag, PipelineLag};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::estimate::HandlerHealth;
 
 #[test]
 fn every_field_of_a_released_heartbeat_is_read() {
@@ -30,6 +31,16 @@ fn every_field_of_a_released_heartbeat_is_read() {
         }
         assert!(includes(&read, &expected), "{stored}\nwas read as\n{read}");
     }
+}
+
+#[test]
+fn a_released_heartbeat_with_an_outage_has_a_failing_handler() {
+    let record = records()
+        .find(|record| record["key"] == "mail/0/0")
+        .unwrap();
+    let heartbeat = serde_json::from_str(record["value"].as_str().unwrap()).unwrap();
+    let report = super::WorkerReport::new("0/0", Vec::new(), &heartbeat);
+    assert_eq!(report.health, HandlerHealth::Failing);
 }
 
 #[test]

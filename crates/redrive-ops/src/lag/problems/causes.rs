@@ -6,7 +6,7 @@ use std::iter;
 use std::time::Duration;
 
 use super::{Problem, ProblemKind, Severity, of_notice, of_tasks};
-use crate::lag::latency;
+use crate::lag::estimate::{self, latency_text};
 use crate::lag::report::PipelineLag;
 use crate::lag::sources::{SourceTrouble, SourcesLag};
 use crate::lag::wait_reasons::{REMAINDER, deferred_for};
@@ -153,9 +153,7 @@ fn commonest_wait(lag: &PipelineLag) -> Option<WaitReason> {
 
 fn why_late(lag: &PipelineLag) -> String {
     let cause = match commonest_wait(lag) {
-        Some(WaitReason::Capacity) => {
-            "records wait for the rate limit or the concurrency limit, so raise it or add workers"
-        }
+        Some(WaitReason::Capacity) => &at_limit(lag),
         Some(WaitReason::Key) => {
             "records wait for earlier ones of their key; only faster calls reduce this wait"
         }
@@ -177,7 +175,7 @@ fn why_late(lag: &PipelineLag) -> String {
         lag.forecast
             .map(|forecast| format!("{:.1} records/s arrive", forecast.arrivals_per_second)),
         lag.rate_per_second.map(|rate| format!("{rate:.1} calls/s")),
-        latency.map(|latency| format!("{} for a call", latency::text(latency))),
+        latency.map(|latency| format!("{} for a call", latency_text(latency))),
     ];
     let numbers = Vec::from_iter(numbers.into_iter().flatten());
     if numbers.is_empty() {
@@ -185,4 +183,18 @@ fn why_late(lag: &PipelineLag) -> String {
     } else {
         format!("{cause} ({})", numbers.join(", "))
     }
+}
+
+/// The workers do not report which of the two limits a record waits for.
+fn at_limit(lag: &PipelineLag) -> String {
+    let Some(limit) = estimate::limits(lag).into_iter().next() else {
+        return "records wait for the rate limit or the concurrency limit".to_owned();
+    };
+    let has_rate = lag.workers.iter().any(|worker| worker.calls.rate.is_some());
+    let rate = if has_rate {
+        "`limits.rate`, or for "
+    } else {
+        ""
+    };
+    format!("records wait for {rate}the concurrency limit of {limit}")
 }

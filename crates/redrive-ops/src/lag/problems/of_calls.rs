@@ -1,19 +1,22 @@
 //! The problems of the handler: its calls fail, hang or are slow, or a circuit breaker is open.
+//!
+//! The workers judge their handler. Call counts supply the wording, and show what those estimates leave
+//! out: the polls of jobs, and dead letters without a call.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Action, ActionKind, Example, Problem, ProblemKind, Severity, before};
-use crate::lag::calls::WINDOW;
-use crate::lag::latency;
-use crate::lag::report::{PipelineLag, RecentCalls};
+use crate::lag::calls::{WINDOW, seconds};
+use crate::lag::estimate::latency_text;
+use crate::lag::report::{PipelineLag, RecentCalls, WorkerReport};
 use crate::lag::state::span;
 use redrive_core::worker::breaker::{BreakerState, Trip};
+use redrive_core::worker::estimate::HandlerHealth;
 use redrive_core::worker::forecast::approximate;
 use redrive_core::worker::party::HUNG_AFTER;
 
-/// Fewer failures are no outage, whatever their share. This many in a row mean that nothing
-/// succeeds, however many calls succeeded before.
+/// This many failures in a row mean that nothing succeeds, however many calls succeeded before.
 const MANY_FAILURES: u64 = 10;
 
 /// Failed calls that have left no work behind stop being a problem after this many seconds
@@ -28,26 +31,22 @@ pub(super) fn find(lag: &PipelineLag) -> impl Iterator<Item = Problem> + use<> {
     all.map(|detect| detect(lag)).into_iter().flatten()
 }
 
-/// Decides whether most calls fail. It comes before the search for the parties that fail.
+/// Sets the severity of failing calls. It comes before the search for the parties that fail.
 pub(in crate::lag) fn judge_calls(lag: &mut PipelineLag) {
     // A consumer reports only its failures, so they show nothing about the share of calls that fail.
     lag.recent_calls.take_if(|_| lag.return_to.is_some());
     let calls = lag.recent_calls.unwrap_or_default();
     let all = calls.failed.saturating_add(calls.succeeded);
     lag.error_share = (all > 0).then(|| approximate(calls.failed) / approximate(all));
-    let is_many = calls.failed.max(calls.consecutive_failures) >= MANY_FAILURES;
-    // A few rejected records are only dead letters.
-    let is_retried = most_frequent(lag).is_none_or(|example| example.is_retried());
-    let most_fail = (calls.failed > calls.succeeded || all_fail(calls))
-        && (is_many || is_retried)
-        && (calls.age_seconds < Some(IDLE_SECONDS) || has_work(lag));
-    let none_is_called = lag.error_share.is_none() && all_end_without_a_call(lag);
-    lag.nothing_succeeds = most_fail && all_fail(calls) || none_is_called;
-    lag.evidence.most_fail = if most_fail && is_many || none_is_called || has_outage(lag) {
-        Some(Severity::Critical)
-    } else {
-        most_fail.then_some(Severity::Warning)
+    let of_calls = match health(lag) {
+        HandlerHealth::Up => None,
+        HandlerHealth::Doubtful => Some(Severity::Warning),
+        HandlerHealth::Rejecting | HandlerHealth::Failing => Some(Severity::Critical),
     };
+    let of_calls_and_polls = of_calls.max(failing_polls(lag, calls));
+    let none_is_called = lag.error_share.is_none() && all_end_without_a_call(lag);
+    lag.nothing_succeeds = of_calls_and_polls.is_some() && all_fail(calls) || none_is_called;
+    lag.evidence.most_fail = of_calls_and_polls.max(none_is_called.then_some(Severity::Critical));
     if lag.evidence.most_fail.is_none() && lag.open_dead_letters() == 0 {
         lag.failure
             .take_if(|failure| failure.age_seconds > FAILURE_SHOWN_SECONDS);
@@ -60,10 +59,43 @@ fn has_work(lag: &PipelineLag) -> bool {
         || lag.jobs_in_progress() > 0
 }
 
-/// A worker that has just inherited an outage has no calls to report.
-fn has_outage(lag: &PipelineLag) -> bool {
-    let mut workers = lag.workers.iter();
-    workers.any(|worker| worker.outage && !worker.tasks.is_empty()) && has_work(lag)
+/// The worst health among the workers that have tasks. An estimate does not expire, so that of an idle
+/// worker counts only while the pipeline has work.
+fn health(lag: &PipelineLag) -> HandlerHealth {
+    let counts = |worker: &&WorkerReport| {
+        let is_active = worker
+            .call_age
+            .is_some_and(|age| seconds(age) < IDLE_SECONDS);
+        // The records that a failing worker holds up wait for its own probes, whatever the others find.
+        let is_outdated = worker.health != HandlerHealth::Failing
+            && lag
+                .evidence
+                .success_age
+                .is_some_and(|success| worker.call_age.is_none_or(|age| success < age));
+        !worker.tasks.is_empty() && (is_active || has_work(lag) && !is_outdated)
+    };
+    let workers = lag.workers.iter().filter(counts);
+    let worst = workers.map(|worker| worker.health).max();
+    worst
+        .filter(|_| lag.return_to.is_none())
+        .unwrap_or_default()
+}
+
+fn failing_polls(lag: &PipelineLag, calls: RecentCalls) -> Option<Severity> {
+    let is_current = calls.age_seconds < Some(IDLE_SECONDS) || has_work(lag);
+    let severity = if calls.consecutive_failures >= MANY_FAILURES {
+        Severity::Critical
+    } else {
+        Severity::Warning
+    };
+    (is_of_polls(lag) && all_fail(calls) && is_current).then_some(severity)
+}
+
+/// Whether the most frequent failure is that of a poll.
+fn is_of_polls(lag: &PipelineLag) -> bool {
+    let failure = lag.failure.as_ref();
+    let detail = failure.and_then(|failure| failure.detail.as_ref());
+    detail.is_some_and(|detail| detail.starts_with("poll: "))
 }
 
 const fn all_fail(calls: RecentCalls) -> bool {
@@ -88,7 +120,7 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
     let mut why = failed_calls(lag);
     let failure = lag.failure.as_ref();
     why.extend(failure.map(|failure| format!(": {}", failure.summary)));
-    if has_outage(lag) && !lag.workers.iter().any(|worker| worker.open) {
+    if health(lag) == HandlerHealth::Failing && !lag.workers.iter().any(|worker| worker.open) {
         why.push_str("; no record is exhausted until a call succeeds");
     }
     let mut hints = Vec::from_iter(failure.and_then(|failure| failure.hint).map(str::to_owned));
@@ -115,10 +147,7 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
 
 fn failed_calls(lag: &PipelineLag) -> String {
     let calls = lag.recent_calls.unwrap_or_default();
-    let failure = lag.failure.as_ref();
-    let detail = failure.and_then(|failure| failure.detail.as_ref());
-    let is_poll = detail.is_some_and(|detail| detail.starts_with("poll: "));
-    let noun = if is_poll { "poll" } else { "call" };
+    let noun = if is_of_polls(lag) { "poll" } else { "call" };
     let mut text = match calls.consecutive_failures {
         _ if calls.failed == 0 && lag.nothing_succeeds => format!("no {noun}s are succeeding"),
         _ if calls.failed == 0 => "the last calls to a server failed".to_owned(),
@@ -164,14 +193,16 @@ fn breaker_open(lag: &PipelineLag) -> Option<Problem> {
     })
 }
 
-/// Hung calls are a problem if they take all slots of a worker, or if no other call succeeds.
+/// Hung calls are a problem if they reach the ceiling of a worker's concurrency, or if no other call
+/// succeeds.
 fn calls_hung(lag: &PipelineLag) -> Option<Problem> {
     let workers = lag.workers.iter();
     let hung = Vec::from_iter(workers.filter_map(|worker| Some((&worker.name, worker.hung?))));
     let ages = hung.iter().map(|(_, hung)| hung.oldest_seconds);
     let oldest = ages.reduce(f64::max)?;
     let full = Vec::from_iter(hung.iter().filter(|(_, hung)| hung.all_slots));
-    let is_silent = lag.evidence.success_age.map(Duration::from_millis) >= Some(HUNG_AFTER);
+    let success_age = lag.evidence.success_age.map(Duration::from_millis);
+    let is_silent = lag.recent_calls.is_some() && success_age.is_none_or(|age| age >= HUNG_AFTER);
     let taken = |workers: String| {
         format!(
             "hung calls fill the concurrency limit of {workers}, the oldest for {}; other records wait until the handler responds or a call times out",
@@ -194,8 +225,8 @@ fn calls_hung(lag: &PipelineLag) -> Option<Problem> {
 
 fn handler_slow(lag: &PipelineLag) -> Option<Problem> {
     let slow = lag.evidence.slow?;
-    let now = latency::text(slow.recent());
-    let usual = latency::text(Duration::from_micros(slow.usual_micros?));
+    let now = latency_text(slow.recent());
+    let usual = latency_text(Duration::from_micros(slow.usual_micros?));
     let why =
         format!("a call takes {now}, and usually {usual}; check the handler and its dependencies");
     Some(Problem {

@@ -267,16 +267,3 @@ fn a_tenant_with_its_own_topic_hides_no_second_cause() {
     let kinds = of_workers(&[([1_680, 1_320], &parties)]);
     assert_eq!(kinds.last().unwrap(), "failing");
 }
-
-#[test]
-fn a_slow_handler_is_no_problem_after_a_minute_without_a_success() {
-    let is_slow = |world: &World| {
-        let all = problems(world);
-        all.iter().any(|one| one.kind == ProblemKind::HandlerSlow)
-    };
-    let mut world = busy(1);
-    world.play("latency 900, wait 30");
-    assert!(is_slow(&world));
-    world.play("load 0 0 1, wait 60");
-    assert!(!is_slow(&world));
-}

@@ -71,7 +71,16 @@ fn worker(phases: &[Phase]) -> CallSummary {
 
 /// The report after the `steps` of a timeline, with these workers and this many open dead letters.
 fn report(steps: &str, workers: &[CallSummary], open: u64) -> PipelineLag {
-    let mut lag = after(steps).lag;
+    report_with("up", steps, workers, open)
+}
+
+/// The same if the first worker reports this health.
+fn report_with(health: &str, steps: &str, workers: &[CallSummary], open: u64) -> PipelineLag {
+    let mut world = after(steps);
+    health.clone_into(&mut world.worker.health);
+    world.worker.recent = workers.first().cloned();
+    let mut lag = world.lag;
+    lag.workers = vec![WorkerReport::new("0/0", vec![0, 1], &world.worker)];
     let workers = Vec::from_iter(workers);
     lag.recent_calls = total(&workers);
     lag.failure = most_frequent(&workers);
@@ -158,7 +167,8 @@ fn dead_letters_without_a_call_are_no_failed_calls_but_name_their_cause() {
 #[test]
 fn a_dead_lettered_backlog_is_an_outage_until_a_minute_after_the_last_call() {
     let rejected = |seconds| {
-        report(
+        report_with(
+            "rejecting",
             "wait 2",
             &[worker(&[(2, 0, 1_000, REJECTED), idle(seconds)])],
             2_000,
@@ -194,7 +204,8 @@ fn a_few_rejected_records_are_only_open_cases() {
 
 #[test]
 fn the_problem_ends_when_the_dead_letters_are_closed() {
-    let lag = report(
+    let lag = report_with(
+        "rejecting",
         "wait 2",
         &[worker(&[(2, 0, 1_000, REJECTED), idle(3_600)])],
         0,
@@ -234,29 +245,38 @@ fn a_few_failures_are_shown_without_a_problem() {
 
 #[test]
 fn a_majority_of_failures_is_failing_although_some_calls_succeed() {
-    let lag = report("wait 2", &[worker(&[(60, 4, 6, DOWN)])], 0);
+    let lag = report_with("failing", "wait 2", &[worker(&[(60, 4, 6, DOWN)])], 0);
     assert!(!lag.nothing_succeeds);
-    assert_eq!(
-        lag.reason,
-        "60% of the last 300 calls failed: connect (transient)"
+    assert!(
+        lag.reason
+            .starts_with("60% of the last 300 calls failed: connect (transient)")
     );
 }
 
 #[test]
 fn earlier_successes_do_not_hide_the_start_of_an_outage() {
-    let lag = report(
+    let lag = report_with(
+        "failing",
         "wait 2",
         &[worker(&[(60, 5_000, 0, DOWN), (1, 0, 64, DOWN)])],
         3,
     );
-    assert_eq!(lag.reason, "the last 64 calls failed: connect (transient)");
+    assert!(
+        lag.reason
+            .starts_with("the last 64 calls failed: connect (transient)")
+    );
     assert!(problems::of(&lag)[0].hint.as_ref().unwrap().ends_with(URL));
 }
 
 #[test]
 fn the_cause_stays_visible_between_the_probes_of_an_open_breaker() {
     let probes = worker(&[(1, 0, 64, DOWN), idle(299), (1, 0, 1, DOWN), idle(299)]);
-    let lag = report("trip failing, write source 9 0, wait 2", &[probes], 0);
+    let lag = report_with(
+        "failing",
+        "trip failing, write source 9 0, wait 2",
+        &[probes],
+        0,
+    );
     assert_eq!(
         (lag.state, kind(&lag)),
         (PipelineState::BreakerOpen, Some(ProblemKind::Failing))
@@ -287,7 +307,12 @@ fn the_most_frequent_failure_is_that_of_all_workers_together() {
 
 #[test]
 fn a_redacted_report_has_neither_the_text_nor_the_url_of_the_handler() {
-    let pipelines = vec![report("wait 2", &[worker(&[(1, 0, 20, DOWN)])], 0)];
+    let pipelines = vec![report_with(
+        "failing",
+        "wait 2",
+        &[worker(&[(1, 0, 20, DOWN)])],
+        0,
+    )];
     let lag = Lag::new("shop".to_owned(), 2.0, pipelines);
     let has = |lag: &Lag| {
         ["no tax rate", URL, "connect"].map(|text| json!(lag).to_string().contains(text))
@@ -327,7 +352,8 @@ fn a_breaker_is_off_only_if_its_worker_reports_none_and_it_is_closed() {
 fn a_worker_that_keeps_up_by_retrying_every_record_is_failing() {
     let mut calls = worker(&[(20, 0, 50, DOWN)]);
     calls.failures[0].url = None;
-    let lag = report(
+    let lag = report_with(
+        "failing",
         "write retry.2d 5 0, arrive 50, failing, wait 20",
         &[calls],
         0,
@@ -356,6 +382,11 @@ fn an_inherited_outage_is_critical_while_retries_wait() {
 #[test]
 fn the_failures_of_a_teams_own_consumer_are_no_problem() {
     let failures = [worker(&[(60, 0, 5, DOWN)])];
-    let lag = report("consumer, write retry.2d 5 0, wait 2", &failures, 0);
+    let lag = report_with(
+        "failing",
+        "consumer, write retry.2d 5 0, wait 2",
+        &failures,
+        0,
+    );
     assert_eq!((kind(&lag), lag.nothing_succeeds), (None, false));
 }

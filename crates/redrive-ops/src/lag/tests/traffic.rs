@@ -7,21 +7,25 @@ use serde_json::json;
 
 use crate::lag::calls::CallHistory;
 use crate::lag::calls::hung_calls;
-use crate::lag::heartbeat::Heartbeat;
+use crate::lag::heartbeat::{EVERY, Heartbeat};
 use crate::lag::parties::history::PartyHistory;
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::position::TopicName;
 use redrive_core::state::guard::KeyHash;
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::calls::{CallCounts, FailureKind};
+use redrive_core::worker::estimate::{HandlerEstimate, HandlerHealth, Latency};
 use redrive_core::worker::party::{ExampleFailure, HUNG_AFTER, Party};
+use redrive_core::worker::status::Stats;
+
+const USUAL_LATENCY: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Traffic {
     random: Random,
     /// The calls a second, and the percentage of them that fail, instead of 10 and 2.
     load: Option<(u64, u64)>,
-    /// Instead of 20 ms.
+    /// Instead of [`USUAL_LATENCY`].
     pub(super) latency: Option<Duration>,
     /// `all` or a name, the percentage of its calls, and their status. Without one, they hang.
     pub(super) faults: Vec<(String, u64, Option<u16>)>,
@@ -30,6 +34,7 @@ pub(super) struct Traffic {
     /// When that record first failed.
     pub(super) blocked_since: Option<Timestamp>,
     running: Vec<(Monotonic, [Party; 3])>,
+    estimate: HandlerEstimate,
     calls: CallHistory,
     parties: PartyHistory,
 }
@@ -73,6 +78,7 @@ impl Traffic {
             };
             counts.parties.add_key_failure(KeyHash::MIN, failure);
         }
+        self.estimate(&counts, worker);
         self.parties.record(counts.parties.clone(), now);
         self.calls.record(counts, now);
         let running = || {
@@ -87,10 +93,38 @@ impl Traffic {
         worker.hung = hung_calls(running().map(|(age, _)| age), Some(1_000), timeout);
         self.parties.observe(slow, timeout, |_| 4, now);
         let url = Some("http://billing/pay");
-        worker.recent = Some(self.calls.summary(url, now));
+        worker.set_calls(self.calls.summary(url, now));
         worker.parties = self.parties.summary(url, now);
         let private = || serde_json::from_value(json!({ "names": "private" })).unwrap();
         worker.tenants.get_or_insert_with(private);
+    }
+
+    /// Stands in for the engine's estimate, and looks only at the last second.
+    fn estimate(&mut self, counts: &CallCounts, worker: &mut Heartbeat) {
+        let failed: u64 = counts.failed.values().map(|failures| failures.count).sum();
+        let is_rejected = counts
+            .failed
+            .keys()
+            .any(|kind| kind.class == Class::Permanent);
+        self.estimate.health = match failed {
+            _ if counts.succeeded > failed => HandlerHealth::Up,
+            0..5 => self.estimate.health,
+            _ if is_rejected => HandlerHealth::Rejecting,
+            _ => HandlerHealth::Failing,
+        };
+        let recent = self.latency.unwrap_or(USUAL_LATENCY);
+        let slow_for = self.estimate.latency.and_then(|latency| latency.slow_for);
+        self.estimate.latency = Some(Latency {
+            recent,
+            usual: Some(USUAL_LATENCY),
+            slow_for: (recent > 3 * USUAL_LATENCY).then(|| slow_for.unwrap_or_default() + EVERY),
+        });
+        let mut stats = Stats::default();
+        stats.worker.handler = self.estimate;
+        let sent = Heartbeat::from(&stats);
+        worker.health = sent.health;
+        worker.outage = sent.outage;
+        worker.recent = sent.recent;
     }
 
     fn call(&mut self, counts: &mut CallCounts, now: Monotonic) {
@@ -121,9 +155,6 @@ impl Traffic {
             }
             None => {
                 counts.succeeded += 1;
-                counts
-                    .times
-                    .add(self.latency.unwrap_or(Duration::from_millis(20)));
                 for party in parties {
                     counts.parties.add_success(party);
                 }

@@ -37,6 +37,14 @@ fn hung_calls_in_all_slots_are_an_outage() {
 }
 
 #[test]
+fn hung_calls_below_the_ceiling_are_an_outage_if_no_call_has_ever_succeeded() {
+    assert_eq!(
+        kinds(&after("timeout 30, traffic, stall all, wait 20")),
+        ["calls-hung"]
+    );
+}
+
+#[test]
 fn each_data_warning_is_listed_once_and_changes_no_exit_code() {
     let lag = after("data-warning b, data-warning a, data-warning b, wait 2").lag;
     let all = problems::of(&lag).into_iter();
