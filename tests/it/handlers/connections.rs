@@ -306,7 +306,10 @@ mod soak {
             }
         })
         .await;
-        let handler = declared(&server.url, "handler.http.timeout = '2m'");
+        let handler = writing(HttpHandler {
+            timeout: Duration::from_secs(120),
+            ..http(&server.url)
+        });
         let begun = tokio::time::Instant::now();
         let outcomes = join_all((0..CALLS).map(|_| deliver(&handler, b"{}"))).await;
         let took = begun.elapsed();
