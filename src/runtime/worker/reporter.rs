@@ -543,7 +543,7 @@ impl Reporter {
     }
 
     /// Adds to the tasks whose records wait for another topology, and drops those that no longer have any.
-    pub(crate) fn awaits_topology(&mut self, seen: BTreeMap<Partition, BTreeSet<String>>) {
+    fn awaits_topology(&mut self, seen: BTreeMap<Partition, BTreeSet<String>>) {
         let now = self.clock.mono();
         let is_owned = |task| self.tasks.contains_key(&task);
         for (detail, partitions) in self.unsettled.update(seen, is_owned, now) {
