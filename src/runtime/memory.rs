@@ -79,7 +79,8 @@ impl MemoryBudget {
 }
 
 impl WorkerMemory {
-    /// For admitted records, their results and held records.
+    /// For admitted records, their results and held records. The engine limits the connections and the
+    /// responses in transit to as much again.
     pub(crate) const fn engine(self) -> usize {
         self.0 / 4
     }

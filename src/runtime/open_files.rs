@@ -11,7 +11,8 @@ use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::runtime::{Ended, RunError};
-use redrive_core::worker::estimate::Bound;
+use redrive_core::config::limits::Bound;
+use redrive_core::config::policy::USUAL_CONCURRENCY;
 use redrive_telemetry::event;
 use redrive_topology::model::{HttpHandler, Pipeline, Topology};
 
@@ -34,9 +35,6 @@ const OTHER_FILES: usize = 48;
 
 /// The largest `concurrency`, which is also its default.
 const DEFAULT_CEILING: usize = 10_000;
-
-/// The default `concurrency` of a fixed limit.
-const USUAL_CONCURRENCY: usize = 64;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -107,7 +105,10 @@ pub(super) async fn watch() {
 }
 
 fn fit(pipelines: &mut [Pipeline], brokers: usize, limit: usize) {
-    let workers: usize = pipelines.iter().map(|it| it.workers.threads).sum();
+    let workers: usize = pipelines
+        .iter()
+        .map(|pipeline| pipeline.workers.threads)
+        .sum();
     // A client has a pipe and a socket for each broker. It has five more files, as measured.
     let room_beside = |clients: usize, brokers: usize| {
         limit.saturating_sub(OTHER_FILES + clients * (5 + 3 * brokers))
@@ -118,11 +119,12 @@ fn fit(pipelines: &mut [Pipeline], brokers: usize, limit: usize) {
     let least = largest_cap(pipelines, room, |_| 1, |_| true).min(USUAL_CONCURRENCY);
 
     let room = room_beside(workers * CLIENTS_PER_WORKER + CLIENTS_PER_PROCESS, brokers);
-    let has_default: fn(&Pipeline) -> bool = |it| it.policy.concurrency == Some(DEFAULT_CEILING);
+    let has_default: fn(&Pipeline) -> bool =
+        |pipeline| pipeline.policy.concurrency == Some(DEFAULT_CEILING);
     // A ceiling that the topology sets is lowered last.
     for is_lowered in [has_default, |_| true] {
         let cap = largest_cap(pipelines, room, pools, is_lowered).max(least);
-        for pipeline in pipelines.iter_mut().filter(|it| is_lowered(it)) {
+        for pipeline in pipelines.iter_mut().filter(|pipeline| is_lowered(pipeline)) {
             let policy = &mut pipeline.policy;
             if policy.adaptive_concurrency && policy.concurrency > Some(cap) {
                 policy.concurrency = Some(cap);

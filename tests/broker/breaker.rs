@@ -64,7 +64,7 @@ fn an_outage_with_500s_shows_in_the_status_and_lasts_through_a_restart() {
     let await_outage = || {
         eventually("the status shows the outage", || {
             let (_, status, _) = redrive(&test.text, &["status"]);
-            status.contains("no record is exhausted until a call succeeds")
+            status.contains("records keep their attempts until calls succeed")
         });
     };
     let first = test.run(0);

@@ -161,6 +161,14 @@ pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
         .attempts_with(tiers_for(policy, failure).count())
 }
 
+/// The time that a record which keeps failing this way waits before it is exhausted.
+pub fn schedule_length(policy: &Policy, failure: &Classified) -> Duration {
+    let delays = || tiers_for(policy, failure).map(|(_, delay)| delay);
+    let repeats = policy.schedule.last_tier_repeats.saturating_sub(1);
+    let repeated = delays().last().unwrap_or_default().saturating_mul(repeats);
+    delays().fold(repeated, Duration::saturating_add)
+}
+
 /// The tiers that the matching rule allows.
 fn tiers_for<'a>(
     policy: &'a Policy,
@@ -206,8 +214,9 @@ fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(Tie
     let Some(asked) = asked.filter(|asked| *asked > delay) else {
         return scheduled;
     };
-    let fitting = tiers().find(|(_, delay)| *delay >= asked);
-    fitting.or_else(|| tiers().last().map(|(tier, _)| (tier, asked)))
+    // It hops for the rest of the time.
+    let fitting = tiers().take_while(|(_, delay)| *delay <= asked).last();
+    fitting.map(|(tier, _)| (tier, asked))
 }
 
 /// The reason of a record that an earlier version sent to a tier without a call, for its route.

@@ -288,7 +288,7 @@ impl Assignment {
         let admitted = task.lanes.iter().flat_map(|lane| lane.window.iter());
         cx.memory.release(admitted.map(|entry| entry.bytes).sum());
         cx.memory.resize_deferred(task.deferral.bytes(), 0);
-        self.dispatcher.remove_task(&mut task, cx.now.mono);
+        self.dispatcher.remove_task(&mut task, cx.now);
         self.committer.remove_task(partition);
         cx.outbox.remove_task(task.id());
         limits::on_removed(&task, &self.tasks, cx);

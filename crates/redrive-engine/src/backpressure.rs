@@ -80,7 +80,7 @@ impl Task {
     /// quarter of the window to the other, so that neither slow new records nor slow retries stop
     /// the rest.
     pub(crate) fn free_window_slots(&self, lane: Lane, cx: &mut Context<'_>) -> usize {
-        let window = cx.policy.flow.window;
+        let window = *cx.window;
         let ahead = self.read_ahead(cx);
         let queued = match self.commit_order {
             CommitOrder::Key => cx.policy.out_of_order.queued,
@@ -150,7 +150,7 @@ impl Task {
             && (self.backoff(Part::Records).is_some()
                 || cx.commit_queue.read_ahead(cx.policy, cx.now.mono) == ReadAhead::Denied)
             && self.lanes.iter().any(|lane| lane.queued(cx.records_per_call) > 0)
-            && windows().map(Window::ready).sum::<usize>() >= cx.policy.flow.window
+            && windows().map(Window::ready).sum::<usize>() >= *cx.window
             // The commit may need the call of a record that is evaluated again.
             && !(self.order.has_cross_lane_dependencies() && prefix::awaits_open_record(&self.lanes))
     }

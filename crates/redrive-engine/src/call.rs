@@ -7,19 +7,42 @@ use redrive_core::time::Monotonic;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DestinationId(pub(crate) usize);
 
-/// The circuit breaker that allowed a call, and its ticket.
+/// A destination issues this when a call starts, and gets it back when the call ends.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DestinationTicket {
+    /// The destination whose circuit breaker has allowed the call.
     pub(crate) breaker: DestinationId,
-    pub(crate) ticket: BreakerTicket,
+    pub(crate) generation: BreakerGeneration,
+    /// Counts the calls to the record's destination in the order of their starts.
+    pub(crate) number: usize,
+    pub(crate) kind: CallKind,
+    /// The calls to that destination that were in flight at its start.
+    pub(crate) beside: usize,
+    /// Whether the record has never been called before.
+    pub(crate) is_first: bool,
+    /// Whether the call has failed as a whole, and counts for another record of its batch.
+    pub(crate) is_shared: bool,
 }
 
-/// A circuit breaker issues this when a call starts, and gets it back when the call ends.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BreakerTicket {
-    pub(crate) generation: BreakerGeneration,
-    /// Its number in the streak, under the automatic breaker rule.
-    pub(crate) streak_index: Option<usize>,
+/// What the result of a call says about the handler.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Symptom {
+    #[default]
+    Success,
+    /// The handler has rejected the record permanently.
+    Rejected,
+    /// A failure such as 500 or a timeout, which a bad record causes as well as an outage.
+    Error,
+    /// A refused connection, 401, 502 or 504, which a record rarely causes.
+    Unavailable,
+    /// 429 or 503, with which the handler speaks of itself.
+    Overloaded,
+}
+
+impl Symptom {
+    pub(crate) const fn is_failure(self) -> bool {
+        !matches!(self, Self::Success | Self::Rejected)
+    }
 }
 
 /// Counts the breaker's state changes. A call that started before a change says nothing about the
@@ -32,12 +55,8 @@ pub(crate) struct BreakerGeneration(pub(crate) u32);
 pub(crate) struct ConcurrencyPermit {
     pub(crate) started: Monotonic,
     /// Counts the calls in the order of their starts.
-    pub(crate) call_seq: u64,
+    pub(crate) number: usize,
     pub(crate) ticket: ThrottleTicket,
-    /// The round of latency measurement that includes this call, if any.
-    pub(crate) latency_round: Option<u32>,
-    /// Whether the call started although the concurrency limit was reached.
-    pub(crate) is_over_limit: bool,
 }
 
 /// The throttle issues this when a call starts, and gets it back when the call ends.
@@ -74,6 +93,8 @@ pub(crate) enum RetryIsolation {
 pub(crate) struct TenantSlots {
     pub(crate) slots: usize,
     pub(crate) since: Monotonic,
+    /// The tenant's other records that held slots then.
+    pub(crate) beside: usize,
     /// When its call started, after a time in the call queues.
     pub(crate) called_at: Monotonic,
     /// Whether its call has failed as a whole, with records of other tenants.

@@ -43,6 +43,7 @@ pub(crate) struct Context<'a> {
     pub(crate) records_per_call: usize,
     pub(crate) now: Now,
     pub(crate) is_blocked_by_breaker: &'a mut bool,
+    pub(crate) window: &'a mut usize,
     pub(crate) outbox: &'a mut Outbox,
     pub(crate) commit_queue: &'a mut CommitQueue,
     pub(crate) memory: &'a mut MemoryBudget,
@@ -56,6 +57,8 @@ pub(crate) struct WorkerState {
     /// Whether records wait behind an open circuit breaker. False if it is open but no record is
     /// queued.
     pub(crate) is_blocked_by_breaker: bool,
+    /// The most records that a task may have in progress now.
+    pub(crate) window: usize,
     pub(crate) outbox: Outbox,
     pub(crate) commit_queue: CommitQueue,
     pub(crate) memory: MemoryBudget,
@@ -70,6 +73,7 @@ impl<'a> Context<'a> {
             records_per_call: config.policy.batch.map_or(1, |batch| batch.max_records),
             now,
             is_blocked_by_breaker: &mut shared.is_blocked_by_breaker,
+            window: &mut shared.window,
             outbox: &mut shared.outbox,
             commit_queue: &mut shared.commit_queue,
             memory: &mut shared.memory,

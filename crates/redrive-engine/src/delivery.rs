@@ -22,7 +22,7 @@ use redrive_core::worker::event::Dropped;
 use redrive_core::worker::fate::Fate;
 
 use crate::call::{
-    ConcurrencyPermit, DestinationId, DestinationTicket, RetryIsolation, TenantSlots,
+    ConcurrencyPermit, DestinationId, DestinationTicket, RetryIsolation, Symptom, TenantSlots,
 };
 
 /// One assignment of a task.
@@ -287,10 +287,18 @@ pub(crate) struct ActiveDelivery {
     /// The server that its calls go to. Set when it is dispatched.
     pub(crate) destination: DestinationId,
     pub(crate) retry_isolation: RetryIsolation,
-    /// The breaker's ticket for its last call.
+    /// The destination's ticket for its last call.
     pub(crate) call: DestinationTicket,
-    /// The concurrency limiter's ticket for its last execution.
-    pub(crate) permit: ConcurrencyPermit,
+    /// The concurrency limiter's ticket for its running execution, unless that is part of a batch.
+    pub(crate) permit: Option<ConcurrencyPermit>,
+    /// When its retry schedule began, which a replay begins again. Set at its first call.
+    pub(crate) schedule_began_at: Option<Timestamp>,
+    /// How its last call has ended.
+    pub(crate) symptom: Symptom,
+    /// The time that the `Retry-After` of that call has named.
+    pub(crate) retry_at: Option<Monotonic>,
+    /// Whether its dead letter would release records that were held behind it during its last call.
+    pub(crate) holds_back_key: bool,
     /// Its last call failed to connect, which costs no attempt.
     pub(crate) awaits_connection: bool,
     /// The verifications since its last execution.
@@ -362,7 +370,11 @@ impl ActiveDelivery {
             destination: DestinationId::default(),
             retry_isolation: RetryIsolation::default(),
             call: DestinationTicket::default(),
-            permit: ConcurrencyPermit::default(),
+            permit: None,
+            schedule_began_at: None,
+            symptom: Symptom::default(),
+            retry_at: None,
+            holds_back_key: false,
             awaits_connection: false,
             verification: None,
             decided: None,

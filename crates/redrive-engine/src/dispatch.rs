@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redrive_core::config::limits::{Limits, PartitionCounts, Share};
-use redrive_core::config::policy::Policy;
+use redrive_core::config::limits::{Bound, Limits, PartitionCounts, Share};
+use redrive_core::config::policy::{MAX_WINDOW, Policy};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
@@ -17,18 +17,19 @@ use redrive_core::record::position::{Epoch, Partition};
 use redrive_core::state::FailedRetries;
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::recovery::ServerSet;
-use redrive_core::time::Monotonic;
+use redrive_core::time::{Monotonic, Now};
 use redrive_core::worker::batch::Batch;
 use redrive_core::worker::calls::CallCounts;
+use redrive_core::worker::estimate::ConcurrencyLimit;
 use redrive_core::worker::event::{Report, Restored};
 use redrive_core::worker::isolation::{IsolationGrant, IsolationRequest};
 use redrive_core::worker::party::Party;
 use redrive_core::worker::status::WorkerStatus;
 
 use self::attempt::FailingKeys;
-use self::batch::Batches;
+use self::batch::{Batches, DESTINATION};
 use self::breaker_report::BreakerReport;
-use self::concurrency::NextCall;
+use self::concurrency::{Load, NextCall};
 use self::destination::{Destinations, Router};
 use self::handler_crash::HandlerCrashTracker;
 use self::isolation::{CrashIsolation, IsolationStep};
@@ -55,11 +56,11 @@ mod complete;
 pub(crate) mod concurrency;
 pub(crate) mod destination;
 pub(crate) mod handler_crash;
+mod health;
 mod isolation;
 pub(crate) mod job_slots;
 mod limits;
 mod lookahead;
-mod outage;
 mod outcome;
 pub(crate) mod overflow;
 mod party;
@@ -123,7 +124,7 @@ impl Dispatcher {
         let destinations = Destinations::new(policy, routing);
         Self {
             limits: WorkerLimits::new(policy.limits.clone()),
-            turns: Turns::new(policy, destinations.ceiling(), seed),
+            turns: Turns::new(policy, destinations.tenant_slots(), seed),
             destinations,
             last_served: DestinationId::default(),
             breaker_report: BreakerReport::default(),
@@ -292,7 +293,7 @@ impl Dispatcher {
     /// Reports the start and the end of an outage, and has every task commit it.
     pub(crate) fn refresh_outage(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) {
         let outage = if self.has_breaker() {
-            self.destinations.in_outage()
+            self.destinations.in_outage(cx.now.mono)
         } else {
             ServerSet::default()
         };
@@ -311,6 +312,24 @@ impl Dispatcher {
         }
     }
 
+    /// Lets the window and the slots of the tenants follow the concurrency limit.
+    pub(crate) fn refresh_window(&mut self, tasks: &Tasks, cx: &mut Context<'_>) {
+        if self.turns.has_tenants() {
+            self.turns.slots = self.destinations.tenant_slots();
+        }
+        let Some(reach) = self.destinations.reach() else {
+            return;
+        };
+        // It changes in steps, because with `verify` each change is committed.
+        let wanted = (reach * cx.records_per_call * 2).next_power_of_two();
+        let window = wanted.min(MAX_WINDOW).max(cx.policy.flow.window);
+        if cx.policy.adaptive_window && std::mem::replace(cx.window, window) < window {
+            for task in tasks.iter() {
+                cx.outbox.mark_dirty(task.partition);
+            }
+        }
+    }
+
     /// Takes over the recovery data and the job slots that the previous owner of a task has committed.
     pub(crate) fn restore_task(
         &mut self,
@@ -320,7 +339,7 @@ impl Dispatcher {
     ) {
         recovery::restore(task, found, cx);
         let inherited = task.dispatch.recovery.committed.outage;
-        self.destinations.inherit_outage(inherited);
+        self.destinations.inherit_outage(inherited, cx.now);
         task.dispatch.recovery.outage = self.outage;
         task.dispatch.job_slots =
             JobSlots::restore(std::mem::take(&mut found.job_slots), cx.policy);
@@ -333,19 +352,24 @@ impl Dispatcher {
         party::count_restored(&mut self.counts.parties, failing, task);
     }
 
-    pub(crate) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {
-        self.turns.remove_task(task, now);
+    pub(crate) fn remove_task(&mut self, task: &mut Task, now: Now) {
+        self.turns.remove_task(task, now.mono);
         self.in_flight = self.in_flight.saturating_sub(task.dispatch.in_flight());
         if let Some(batches) = &mut self.batches {
-            batches.remove_task(task.partition);
+            for permit in batches.remove_task(task.partition) {
+                self.adapt_concurrency(DESTINATION, permit, Load::NoInformation, now);
+            }
+        }
+        for entry in task.lanes.iter().flat_map(|lane| lane.window.open()) {
+            if let DeliveryStage::Running(pending) = &entry.stage {
+                self.destinations.record_end(pending);
+                if let Some(permit) = pending.permit {
+                    self.adapt_concurrency(pending.destination, permit, Load::NoInformation, now);
+                }
+            }
         }
         self.handler_crashes.remove_task(task.partition);
-        for to in self.destinations.ids() {
-            let destination = self.destinations.get_mut(to);
-            if let lost @ 1.. = task.dispatch.in_flight_to(to) {
-                destination.in_flight -= lost;
-                destination.breaker.record_lost_calls();
-            }
+        for destination in self.destinations.iter_mut() {
             for share in Share::ALL {
                 destination.scheduler.remove(task.partition, share);
             }
@@ -404,6 +428,7 @@ impl Dispatcher {
 
     pub(crate) fn reset_breaker(&mut self, now: Monotonic) {
         for destination in self.destinations.iter_mut() {
+            destination.health.reset(now);
             destination.breaker.reset(now);
         }
     }
@@ -488,19 +513,6 @@ impl Dispatcher {
         self.limits.has_breaker()
     }
 
-    pub(crate) fn concurrency_limit(&self, policy: &Policy) -> Option<usize> {
-        let most = policy.concurrency?;
-        let limits = self
-            .destinations
-            .iter()
-            .map(|destination| Some(destination.limiter.as_ref()?.limit()));
-        Some(
-            limits
-                .sum::<Option<usize>>()
-                .map_or(most, |sum| sum.min(most)),
-        )
-    }
-
     pub(crate) fn isolation_request(&self) -> IsolationRequest {
         self.isolation.request(self.in_flight)
     }
@@ -510,17 +522,25 @@ impl Dispatcher {
         self.isolation.grant()
     }
 
-    pub(crate) fn status(&self, paused: usize, now: Monotonic) -> WorkerStatus {
+    pub(crate) fn status(&self, tasks: &Tasks, policy: &Policy, now: Now) -> WorkerStatus {
+        let mut handler = self.destinations.estimate(policy, now);
+        let per_call = policy.batch.map_or(1, |batch| batch.max_records);
+        let calls = (policy.largest_window() * tasks.len().max(1) * 3 / 4).div_ceil(per_call);
+        if let Some(limit) = handler.limit.as_mut().filter(|limit| calls < limit.calls) {
+            let bound = Bound::Window;
+            *limit = ConcurrencyLimit { calls, bound };
+        }
+        let paused = tasks.iter().filter(|task| task.control.pause().is_some());
+        let now = now.mono;
         WorkerStatus {
             breaker: self.breaker_report.state(),
             since: self.breaker_report.reported_at(),
-            has_outage: !self.outage.is_empty(),
-            handler: Default::default(),
+            handler,
             rate: self.limits.bucket().rate(),
             tokens: self.limits.bucket().tokens(now),
             calls: self.limits.usage().total(),
             recent: self.limits.usage().recent(now),
-            paused,
+            paused: paused.count(),
         }
     }
 
@@ -587,4 +607,9 @@ pub(crate) const fn counts_as_flood(envelope: &Envelope, fate: &Disposition) -> 
 
 fn float(count: usize) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
+}
+
+#[expect(clippy::as_conversions, reason = "rounds down, and saturates")]
+const fn whole(count: f64) -> usize {
+    count as usize
 }

@@ -67,6 +67,7 @@ impl Engine {
             shared: WorkerState {
                 writer,
                 is_blocked_by_breaker: false,
+                window: config.policy.flow.window,
                 lane_names: LaneNames::new(&config.policy),
                 outbox: Outbox::default(),
                 commit_queue: CommitQueue::default(),
@@ -392,6 +393,7 @@ fn advance(assignment: &mut Assignment, cx: &mut Context<'_>) {
             ..
         } = assignment;
         dispatcher.refresh_outage(tasks, cx);
+        dispatcher.refresh_window(tasks, cx);
         if dispatcher.refresh_breaker(cx) {
             gap::update_all_clocks(tasks, cx);
         }

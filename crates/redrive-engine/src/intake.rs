@@ -322,7 +322,7 @@ fn pop_due(
 fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
     let partition = task.partition;
     let epoch = task.epoch;
-    let most = (cx.policy.flow.window / 2).max(1);
+    let most = (*cx.window / 2).max(1);
     let needs_records = |state: &LaneState| {
         state.presence == LaneTopicState::Present
             && !state.fetching

@@ -45,10 +45,11 @@ pub fn add(mut plan: Plan) -> Plan {
     }
 }
 
-/// Sets the adaptive concurrency and the breaker's rules. They are derived from the policy's random
+/// Sets the adaptive concurrency and window, and the breaker's rules. They are derived from the policy's random
 /// values, so the workers and the checker agree on them.
 pub fn derive_settings(policy: &mut Policy) {
     policy.adaptive_concurrency = !policy.handler_timeout.as_millis().is_multiple_of(3);
+    policy.adaptive_window = policy.handler_timeout.as_millis().is_multiple_of(2);
     if let Some(breaker) = &mut policy.limits.breaker
         && breaker.probe_every.as_millis().is_multiple_of(2)
     {

@@ -266,6 +266,7 @@ fn leave_capacity(plan: &mut Plan, policy: &mut Policy, random: &mut Random) {
     policy.limits.rate = None;
     policy.limits.flood = None;
     policy.batch = None;
+    policy.adaptive_window = false;
     (policy.flow.window, policy.concurrency) = *random.pick(&[(256, Some(64)), (16, Some(12))]);
     policy.deferral.tenants = DEFAULTS.deferral.tenants;
     if let Some(limits) = &mut policy.tenants {

@@ -76,7 +76,7 @@ pub(crate) fn set_limits(pipeline: &Section<'_>, handler: &HandlerSpec, policy: 
     policy.batch = batch::read(&section);
     let (timeout, concurrency) = match handler.http() {
         Some(http) => (http.timeout, http.concurrency),
-        None => (TIMEOUT.read(&section), CONCURRENCY.read(&section)),
+        None => (TIMEOUT.read(&section), http::concurrency(&section)),
     };
     policy.handler_timeout = timeout;
     policy.concurrency = Some(concurrency);

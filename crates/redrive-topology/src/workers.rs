@@ -9,9 +9,8 @@ use crate::model::{Membership, Protocol, Workers};
 use crate::parser::ParseResult;
 use crate::section::{Field, Section};
 use crate::shape::{Shape, TableKeys};
-use crate::tenants::TENANTS;
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::{DuplicateInstances, Flow, Policy};
+use redrive_core::config::policy::{DuplicateInstances, Flow, MAX_WINDOW, Policy};
 use redrive_core::time::format_duration;
 
 /// Offsets expire after the broker's `offsets.retention.minutes`, seven days by default.
@@ -95,9 +94,8 @@ pub(crate) fn read(
     };
     // One partition can then fill a batch while two are in flight.
     let for_batches = policy.batch.map_or(0, |batch| batch.max_records * 4);
-    // The calls of a tenant that hangs then leave room to read past its records.
-    let for_tenants = TENANTS.field(pipeline).and(policy.concurrency).unwrap_or(0) * 2;
-    let window = for_batches.max(for_tenants).max(WINDOW.default());
+    let window = for_batches.max(WINDOW.default());
+    policy.adaptive_window = WINDOW.field(&section).is_none();
     // A call that outlasts the drain overlaps with the next owner's call for the same key.
     let drain = DRAIN.default().max(policy.handler_timeout + DRAIN_MARGIN);
     policy.flow = Flow {
@@ -150,8 +148,8 @@ table!(
 
     const WINDOW: Setting<usize> = key(
         "window",
-        &Numbers(1..=100_000),
-        "The maximum number of records in flight per task: {min} to {max}. Default: {default}, and at least four times the handler's `batch.max-records`; with `tenants`, at least twice the handler's `concurrency`.",
+        &Numbers(1..=MAX_WINDOW),
+        "The maximum number of records in flight per task: {min} to {max}. Default: twice the records that the present concurrency limit allows, but at least {default} and four times the handler's `batch.max-records`.",
     )
     .with_default("256");
 

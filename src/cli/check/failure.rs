@@ -90,7 +90,7 @@ fn describe_breaker(breaker: BreakerPolicy, counts: BreakerCounts) -> String {
             "opens when {failing} of at least {min} calls in {over} fail, probes every {every}"
         ),
         BreakerCounts::Outages if breaker.rule == BreakerRule::Automatic => format!(
-            "opens when at least {min} calls in a row show an outage, and closes at any success; probes at least every {every}"
+            "opens when most keys fail, and closes when they succeed again; probes at least every {every}"
         ),
         BreakerCounts::Outages => format!(
             "opens when {min} calls in a row, or {failing} of at least {min} in {over}, show an outage; probes at least every {every}"

@@ -107,7 +107,7 @@ pipeline payments
   rule 1       status 401 or 403 or 404 or 405 or 409 or 415 → transient (retry.transient-statuses)
   unknown      retry
   crash-limit  5 starts without progress, then one record at a time
-  breaker      opens when at least 20 calls in a row show an outage, and closes at any success; probes at least every 5s
+  breaker      opens when most keys fail, and closes when they succeed again; probes at least every 5s
 
 pipeline audit
   group        shop.audit, starts at the offsets of group old
@@ -124,7 +124,7 @@ pipeline audit
   at most      25 attempts, 25 calls; 1d of waiting, deadline 1d
   unknown      retry
   crash-limit  5 starts without progress, then one record at a time
-  breaker      opens when at least 20 calls in a row show an outage, and closes at any success; probes at least every 5s
+  breaker      opens when most keys fail, and closes when they succeed again; probes at least every 5s
 
 17 internal topics with 14P + 3 partitions, 4P + 1 of them compacted, for P partitions per source
 "

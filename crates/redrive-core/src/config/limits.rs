@@ -172,7 +172,7 @@ impl Default for BreakerPolicy {
 pub enum BreakerRule {
     /// At the thresholds `failing`, `over` and `min`. The topology sets at least one of them.
     Thresholds,
-    /// Only after an unusually long run of failures. Any success closes it.
+    /// While the worker's estimate says that the handler is failing.
     #[default]
     Automatic,
 }
@@ -186,4 +186,39 @@ pub struct PartitionCounts {
     /// The source partitions of all pipelines in the group, or of this one without a group. Divides
     /// the rate limit.
     pub group: u32,
+}
+
+/// What keeps a concurrency limit from rising.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Bound {
+    /// No backlog has needed more calls yet.
+    Demand,
+    /// More calls would only queue in the handler.
+    Capacity,
+    /// The handler responds with 429 or 503 to more calls.
+    Rejections,
+    /// `concurrency` in the topology, or its default.
+    #[default]
+    Concurrency,
+    /// `workers.window` in the topology.
+    Window,
+    /// The memory budget has no room for more connections and responses.
+    Memory,
+    /// The process may open no more connections.
+    OpenFiles,
+}
+
+impl Bound {
+    /// Returns the name in heartbeats and in JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Demand => "demand",
+            Self::Capacity => "capacity",
+            Self::Rejections => "rejections",
+            Self::Concurrency => "concurrency",
+            Self::Window => "window",
+            Self::Memory => "memory",
+            Self::OpenFiles => "open-files",
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::config::batch::BatchLimits;
 use crate::config::jobs::JobLimits;
-use crate::config::limits::{BreakerPolicy, Limits};
+use crate::config::limits::{Bound, BreakerPolicy, Limits};
 use crate::config::options::{
     BreakerCounts, CommitOrder, DefaultId, DeferralLimits, OutOfOrderLimits,
 };
@@ -20,13 +20,19 @@ use crate::record::position::{Lane, TierIndex, TopicName};
 use crate::record::source_key;
 use crate::record::version::{Precision, Version};
 use crate::time::format_duration;
-use crate::worker::estimate::Bound;
 
 pub use dead_letter::DeadLetterPolicy;
 pub use failure::{FailurePolicy, InPlace, RetrySchedule, UnknownOutcome};
 
 mod dead_letter;
 mod failure;
+
+/// A concurrency limit passes this many calls only while a backlog waits. A fixed limit has this
+/// value by default.
+pub const USUAL_CONCURRENCY: usize = 64;
+
+/// The largest window that a task can have.
+pub const MAX_WINDOW: usize = 100_000;
 
 /// The engine's configuration for one pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -234,6 +240,15 @@ impl Policy {
     /// Returns whether unknown outcomes are verified.
     pub fn verifies(&self) -> bool {
         self.unknown == UnknownOutcome::Verify
+    }
+
+    /// The size that the window of a task never exceeds, in any worker.
+    pub const fn largest_window(&self) -> usize {
+        if self.adaptive_window {
+            MAX_WINDOW
+        } else {
+            self.flow.window
+        }
     }
 
     /// With verification, returns the maximum number of handled but uncommitted records per lane.

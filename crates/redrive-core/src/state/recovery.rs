@@ -24,7 +24,7 @@ pub struct RecoveryInfo {
     pub suspect: Option<Offset>,
     /// Evidence from an earlier owner that crashed with a suspect.
     pub crash_evidence: Option<CrashEvidence>,
-    /// The servers for which no record is exhausted until a call succeeds.
+    /// The servers that are failing, so that the next owner does not blame their records.
     pub outage: ServerSet,
 }
 

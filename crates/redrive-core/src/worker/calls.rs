@@ -1,7 +1,6 @@
 //! Counts of successful and failed handler calls, for logs and status.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use crate::failure::outcome::Failure;
 use crate::record::class::{Class, Reason, ReasonName};
@@ -72,28 +71,8 @@ pub struct CallCounts {
     pub uncalled: u64,
     /// Without polls.
     pub parties: PartyCounts,
-    /// Of the calls that succeeded at their first execution.
-    pub times: CallTimes,
     /// Why records of these tasks [wait for another topology](crate::failure::unsettled).
     pub unsettled: BTreeMap<Partition, BTreeSet<String>>,
-}
-
-/// The time that some calls took.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CallTimes {
-    calls: u32,
-    total: Duration,
-}
-
-impl CallTimes {
-    pub const fn add(&mut self, time: Duration) {
-        self.calls = self.calls.saturating_add(1);
-        self.total = self.total.saturating_add(time);
-    }
-
-    pub const fn mean(self) -> Option<Duration> {
-        self.total.checked_div(self.calls)
-    }
 }
 
 /// The source records that had the content id of another one.

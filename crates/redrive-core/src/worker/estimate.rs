@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::config::limits::Bound;
+
 /// With several servers, it has the worst health, the highest latency and the sum of the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HandlerEstimate {
@@ -41,39 +43,4 @@ pub struct Latency {
 pub struct ConcurrencyLimit {
     pub calls: usize,
     pub bound: Bound,
-}
-
-/// What keeps a concurrency limit from rising.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Bound {
-    /// No backlog has needed more calls yet.
-    Demand,
-    /// More calls would only queue in the handler.
-    Capacity,
-    /// The handler responds with 429 or 503 to more calls.
-    Rejections,
-    /// `concurrency` in the topology, or its default.
-    #[default]
-    Concurrency,
-    /// `workers.window` in the topology.
-    Window,
-    /// The memory budget has no room for more connections and responses.
-    Memory,
-    /// The process may open no more connections.
-    OpenFiles,
-}
-
-impl Bound {
-    /// Returns the name in heartbeats and in JSON.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Demand => "demand",
-            Self::Capacity => "capacity",
-            Self::Rejections => "rejections",
-            Self::Concurrency => "concurrency",
-            Self::Window => "window",
-            Self::Memory => "memory",
-            Self::OpenFiles => "open-files",
-        }
-    }
 }

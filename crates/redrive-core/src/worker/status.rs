@@ -131,8 +131,6 @@ pub struct WorkerStatus {
     pub breaker: BreakerState,
     /// When the breaker entered that state. `None` if it has always been closed.
     pub since: Option<Timestamp>,
-    /// Whether so many calls in a row have failed that no record is exhausted.
-    pub has_outage: bool,
     pub handler: HandlerEstimate,
     /// The worker's share of the rate limit, in calls per second. `None` without a limit.
     pub rate: Option<f64>,

@@ -66,7 +66,7 @@ pub(super) struct Batches {
 struct BatchCall {
     /// The task of each record that this worker still owns.
     partitions: Vec<Partition>,
-    permit: ConcurrencyPermit,
+    permit: Option<ConcurrencyPermit>,
 }
 
 /// Whether the queued records should be sent.
@@ -133,13 +133,16 @@ impl Batches {
     }
 
     /// The runtime cancels the task's batches. One with records of other tasks still reports its end.
-    pub(super) fn remove_task(&mut self, partition: Partition) {
-        self.in_flight.retain(|_, call| {
+    /// Returns the permits of the others.
+    pub(super) fn remove_task(&mut self, partition: Partition) -> Vec<ConcurrencyPermit> {
+        let cancelled = self.in_flight.extract_if(.., |_, call| {
             call.partitions.retain(|other| *other != partition);
-            !call.partitions.is_empty()
+            call.partitions.is_empty()
         });
+        let permits = cancelled.filter_map(|(_, call)| call.permit).collect();
         let calls = self.in_flight.values();
         self.records = calls.map(|call| call.partitions.len()).sum();
+        permits
     }
 
     pub(super) const fn limits(&self) -> BatchLimits {
@@ -204,10 +207,11 @@ impl Batches {
         &mut self,
         scheduler: &mut Scheduler,
         shares: &Shares,
+        breaker: BreakerState,
     ) -> Option<(Partition, Share)> {
-        self.carried
-            .take()
-            .or_else(|| scheduler.next(shares, BreakerState::Closed))
+        let is_allowed = |(_, share): &(_, Share)| *share == Share::New || !breaker.is_open();
+        let carried = self.carried.take().filter(is_allowed);
+        carried.or_else(|| scheduler.next(shares, breaker).filter(is_allowed))
     }
 
     /// The first record of this queue did not fit, so it starts the next batch.
@@ -234,9 +238,7 @@ impl Batches {
             .iter()
             .map(|delivery| failing_keys.attempt(delivery.id.lane, None));
         let attempt = attempts.min().unwrap_or_default();
-        let permit = limiter.map_or_else(ConcurrencyPermit::default, |limiter| {
-            limiter.start(attempt, calls, now)
-        });
+        let permit = limiter.map(|limiter| limiter.start(attempt, calls, now));
         let partitions = deliveries.iter().map(|delivery| delivery.id.partition);
         let partitions = partitions.collect();
         self.last_id.0 += 1;
@@ -253,7 +255,7 @@ impl Batches {
     pub(super) fn end(&mut self, id: BatchId) -> Option<ConcurrencyPermit> {
         let call = self.in_flight.remove(&id)?;
         self.records -= call.partitions.len();
-        Some(call.permit)
+        call.permit
     }
 }
 

@@ -1,4 +1,7 @@
 //! The circuit breaker of a destination: when it opens, how it probes, and how it closes.
+//!
+//! By default it follows the destination's [`Health`]. It counts calls itself only for thresholds that
+//! the topology sets.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,10 +13,9 @@ use redrive_core::record::class::Class;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::{BreakerState, Trip, is_outage_status};
 
-use self::streak::Streak;
-use crate::call::{BreakerGeneration, BreakerTicket, CallKind};
-
-mod streak;
+use super::health::Health;
+use super::scheduler::Scheduler;
+use crate::call::{BreakerGeneration, CallKind};
 
 /// The window `over` is counted in this many slices.
 const SLICES: u32 = 10;
@@ -30,6 +32,9 @@ pub(super) const FIRST_PROBE: Duration = Duration::from_millis(250);
 /// open, to 3 s after 6 s. Those 20 probes usually find a good record among 90 % of bad ones.
 const FIRST_AUTOMATIC_PROBE: Duration = Duration::from_millis(125);
 
+/// The first probe interval while a quota is used up. It then doubles.
+const FIRST_QUOTA_PROBE: Duration = Duration::from_secs(1);
+
 /// The automatic rule opens briefly for each run of bad records, which needs no attention.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
@@ -37,16 +42,17 @@ const REPORT_DELAY: Duration = Duration::from_secs(1);
 const TOKEN_PROBE: Duration = Duration::from_secs(2);
 
 /// The breaker closes after the step with this many concurrent calls. The next step would be the
-/// default `concurrency`.
+/// usual concurrency.
 const LAST_STEP: u32 = 32;
 
 /// A step that does not get enough calls within this time also closes the breaker.
 const MAX_STEP_DURATION: Duration = Duration::from_secs(30);
 
-/// For this long, an open breaker blames the dependency alone. Records that are at fault themselves
+/// For this long, a breaker that its thresholds have opened blames the dependency alone.
+/// Records that are at fault themselves
 /// look like an outage if no others arrive, and must reach the end of their retry schedule
 /// eventually: the others may be parked behind them.
-pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
+const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 /// What a call says about the dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,14 +110,16 @@ enum BreakerPhase {
 pub(crate) struct Breaker {
     policy: Option<BreakerPolicy>,
     counts: BreakerCounts,
-    streak: Streak,
+    /// Whether it is open for retries only, so that the keys that still succeed continue.
+    passes_first_attempts: bool,
+    quota_renews_at: Option<Monotonic>,
     /// This worker's share of the limit.
     flood: Option<Rate>,
     phase: BreakerPhase,
     generation: BreakerGeneration,
     opened: Monotonic,
-    /// Whether it has opened during the steps after a successful probe.
-    has_reopened: bool,
+    /// The interval between probes grows from this time on.
+    probing_since: Monotonic,
     /// The calls within `over`, by the start of each slice.
     slices: VecDeque<(Monotonic, BreakerTally)>,
     consecutive_failures: u32,
@@ -180,8 +188,7 @@ impl Breaker {
 
     /// Until when an open breaker is still reported as closed.
     pub(crate) fn unreported_until(&self, now: Monotonic) -> Option<Monotonic> {
-        let is_automatic = self.is_failing() && self.automatic().is_some();
-        is_automatic
+        self.is_open_by_estimate()
             .then(|| self.opened.plus(REPORT_DELAY))
             .filter(|until| now < *until)
     }
@@ -190,35 +197,43 @@ impl Breaker {
         self.state().is_open().then(|| now.since(self.opened))
     }
 
-    /// Whether a retry that fails now costs no attempt.
-    pub(crate) fn preserves_attempts(&self, now: Monotonic) -> bool {
-        self.open_for(now).is_some_and(|open| open < GRACE_PERIOD)
+    /// Whether a retry that fails now costs no attempt, whatever the estimate says. While new records
+    /// wait, the probes include them, so the breaker is not open merely for a few bad retries.
+    pub(super) fn preserves_attempts(&self, scheduler: &Scheduler, now: Monotonic) -> bool {
+        let is_recent = self.open_for(now).is_some_and(|open| open < GRACE_PERIOD);
+        (is_recent || self.is_failing() && scheduler.has_new_records())
+            && !self.is_open_by_estimate()
     }
 
-    pub(crate) fn is_probe(&self, call: BreakerTicket) -> bool {
-        self.state().is_open() && call.generation == self.generation
+    pub(crate) fn is_probe(&self, begun: BreakerGeneration) -> bool {
+        self.state().is_open() && begun == self.generation
     }
 
-    /// Whether it is open only for retries, because too few first attempts have failed. Records that
-    /// always fail would otherwise delay new ones each time that they are due.
-    pub(crate) fn passes_first_attempts(&self, now: Monotonic) -> bool {
-        self.is_failing()
-            && self
-                .automatic()
-                .is_some_and(|policy| self.streak.needs_first_attempts(&policy, now))
+    pub(crate) const fn passes_first_attempts(&self) -> bool {
+        self.passes_first_attempts
     }
 
-    /// Whether long runs of first attempts have also failed before the latest success.
-    pub(crate) fn follows_failures(&self) -> bool {
-        self.has_reopened
-            || self
-                .automatic()
-                .is_some_and(|policy| self.streak.has_long_runs(&policy))
+    pub(crate) fn sends_only_probes(&self) -> bool {
+        self.is_failing() && !self.passes_first_attempts
     }
 
-    /// A task with calls in flight was removed.
-    pub(crate) fn record_lost_calls(&mut self) {
-        self.streak.stop_waiting();
+    /// Under the automatic rule, opens or closes as the estimate says.
+    pub(super) fn follow(&mut self, health: &Health, now: Monotonic) {
+        if !self.is_automatic() {
+            return;
+        }
+        self.quota_renews_at = health.run.quota_renews_at();
+        if health.is_failing() && !self.state().is_open() {
+            self.open(Trip::Failing, now);
+        } else if !health.is_failing() && self.is_failing() {
+            self.enter(BreakerPhase::Closed);
+        }
+        let passes = self.is_failing() && !health.run.is_outage();
+        if std::mem::replace(&mut self.passes_first_attempts, passes) != passes {
+            // Each change is tested with quick probes again.
+            self.probing_since = now;
+            self.use_probe(now);
+        }
     }
 
     /// Sets the limits. The breaker does not stay open for a limit that was removed.
@@ -271,14 +286,11 @@ impl Breaker {
     }
 
     /// A call starts. If the breaker is open, that call is the probe.
-    pub(crate) fn record_start(&mut self, attempt: CallKind, now: Monotonic) -> BreakerTicket {
-        if self.blocked_until(now).is_none() || !self.passes_first_attempts(now) {
+    pub(crate) fn record_start(&mut self, kind: CallKind, now: Monotonic) -> BreakerGeneration {
+        if kind == CallKind::Retry || !self.passes_first_attempts {
             self.use_probe(now);
         }
-        BreakerTicket {
-            generation: self.generation,
-            streak_index: self.automatic().map(|_| self.streak.start(attempt, now)),
-        }
+        self.generation
     }
 
     pub(crate) fn use_probe(&mut self, now: Monotonic) {
@@ -292,40 +304,24 @@ impl Breaker {
 
     /// A probe has ended without showing whether the dependency works, so the next is allowed at
     /// once.
-    pub(crate) fn probe_again(&mut self, begun: BreakerTicket, now: Monotonic) {
+    pub(crate) fn probe_again(&mut self, begun: BreakerGeneration, now: Monotonic) {
         if let BreakerPhase::Open { probe_at, .. } = &mut self.phase
-            && begun.generation == self.generation
+            && begun == self.generation
         {
             *probe_at = now;
         }
     }
 
-    /// A call has ended. [`Self::record_signal`] follows if it says anything about the dependency.
-    pub(crate) fn record_end(&mut self, call: BreakerTicket) {
-        if let Some(number) = call.streak_index {
-            self.streak.end(number);
-        }
-    }
-
-    pub(crate) fn record_signal(&mut self, call: BreakerTicket, signal: Signal, now: Monotonic) {
-        let Some((policy, number)) = self.automatic().zip(call.streak_index) else {
-            return self.apply_thresholds(call, signal, now);
-        };
-        if signal.is_failure() {
-            if self.streak.fail(number, &policy, now) && !self.state().is_open() {
-                self.open(Trip::Failing, now);
-            }
-        } else if self.streak.succeed(number, now) && self.is_failing() {
-            self.enter(BreakerPhase::Closed);
-        }
-        // A flood, a missing token and an operator's resume end with the steps.
-        if self.state() != BreakerState::Closed && !self.is_failing() {
-            self.apply_thresholds(call, signal, now);
-        }
-    }
-
-    fn apply_thresholds(&mut self, mut begun: BreakerTicket, signal: Signal, now: Monotonic) {
-        if begun.generation != self.generation {
+    pub(crate) fn record_signal(
+        &mut self,
+        mut begun: BreakerGeneration,
+        signal: Signal,
+        now: Monotonic,
+    ) {
+        // A flood, a missing token and an operator's resume end with the steps under either rule.
+        let follows_estimate =
+            self.is_automatic() && (self.state() == BreakerState::Closed || self.is_failing());
+        if begun != self.generation || follows_estimate {
             return;
         }
         self.consecutive_failures = if signal.is_failure() {
@@ -341,7 +337,7 @@ impl Breaker {
                 .is_some_and(|policy| self.consecutive_failures >= policy.min);
         if is_down && !self.state().is_open() {
             self.open(Trip::Failing, now);
-            begun.generation = self.generation;
+            begun = self.generation;
         }
         if signal == Signal::Inconclusive {
             // If records are the cause, those behind them must not wait for the next probe.
@@ -393,8 +389,8 @@ impl Breaker {
 
     pub(crate) fn open(&mut self, trip: Trip, now: Monotonic) {
         if self.state() != BreakerState::Open(trip) {
-            self.has_reopened = self.state() == BreakerState::Closing;
             self.opened = now;
+            self.probing_since = now;
             self.enter(BreakerPhase::Open {
                 trip,
                 probe_at: self.next_probe(trip, now),
@@ -406,19 +402,18 @@ impl Breaker {
     pub(crate) fn reset(&mut self, now: Monotonic) {
         if self.state().is_open() {
             self.dead_letters.clear();
-            self.streak.clear();
             self.enter(step_of(1, now));
         }
     }
 
-    /// The policy, if [`BreakerRule::Automatic`] applies.
-    pub(crate) fn automatic(&self) -> Option<BreakerPolicy> {
-        if self.counts_outages() {
-            self.policy
-                .filter(|policy| policy.rule == BreakerRule::Automatic)
-        } else {
-            None
-        }
+    /// Whether [`BreakerRule::Automatic`] applies.
+    pub(crate) fn is_automatic(&self) -> bool {
+        let rule = self.policy.map(|policy| policy.rule);
+        self.counts_outages() && rule == Some(BreakerRule::Automatic)
+    }
+
+    fn is_open_by_estimate(&self) -> bool {
+        self.is_failing() && self.is_automatic()
     }
 
     fn count(&mut self, call: BreakerTally, now: Monotonic) {
@@ -450,16 +445,16 @@ impl Breaker {
 
     fn next_probe(&self, trip: Trip, now: Monotonic) -> Monotonic {
         let every = self.policy.map_or(FLOOD_PROBE, |policy| policy.probe_every);
+        let open = now.since(self.probing_since);
+        let until_renewal = self.quota_renews_at.map(|at| at.since(now));
         now.plus(match trip {
-            Trip::Failing if self.automatic().is_some() => {
-                let open = now.since(self.opened);
-                open.mul_f64((open.as_secs_f64() / 12.0).min(1.0))
-                    .max(FIRST_AUTOMATIC_PROBE)
-                    .min(every)
-            }
-            Trip::Failing if self.counts_outages() => {
-                now.since(self.opened).max(FIRST_PROBE).min(every)
-            }
+            Trip::Failing if self.is_automatic() => every.min(match until_renewal {
+                Some(left) if !left.is_zero() => open.max(FIRST_QUOTA_PROBE).min(left),
+                Some(_) | None => open
+                    .mul_f64((open.as_secs_f64() / 12.0).min(1.0))
+                    .max(FIRST_AUTOMATIC_PROBE),
+            }),
+            Trip::Failing if self.counts_outages() => open.max(FIRST_PROBE).min(every),
             Trip::Failing | Trip::Flood => every,
             Trip::NoToken => TOKEN_PROBE,
         })
@@ -468,6 +463,7 @@ impl Breaker {
     fn enter(&mut self, phase: BreakerPhase) {
         self.phase = phase;
         self.generation = BreakerGeneration(self.generation.0.wrapping_add(1));
+        self.passes_first_attempts = false;
         self.slices.clear();
         self.consecutive_failures = 0;
     }

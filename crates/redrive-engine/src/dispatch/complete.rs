@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use redrive_core::config::policy::OrderMode;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::failure::unsettled;
@@ -12,15 +14,14 @@ use redrive_core::record::headers::{input, job};
 use redrive_core::retry::job::JobStatus;
 use redrive_core::retry::plausible_wait;
 use redrive_core::state::job_slots::JobSlotId;
-use redrive_core::time::Monotonic;
+use redrive_core::time::Now;
 use redrive_core::worker::batch::{BatchResult, OutcomeScope, is_split_after};
-use redrive_core::worker::breaker::Trip;
 use redrive_core::worker::invariant::Invariant;
 
 use super::batch::{Batches, DESTINATION, is_split, load_of_batch, requeue};
-use super::concurrency::{Load, Responsiveness};
+use super::concurrency::Load;
 use super::outcome::{AfterCall, OutcomeHandler, undo_call, undo_execution};
-use super::{Completion, Dispatcher};
+use super::{Completion, Dispatcher, turns};
 use crate::call::{ConcurrencyPermit, DestinationId};
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage, EffectStatus};
@@ -38,7 +39,10 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
-        self.adapt_to_execution(&pending, load_of(&outcome), cx.now.mono);
+        self.adapt_to_execution(&mut pending, load_of(&outcome), cx.now);
+        if self.batches.is_none() {
+            self.record_response_size(pending.destination, [&outcome]);
+        }
         // Without a call the record stays a crash suspect: it has not shown that the process survives
         // it.
         let is_called =
@@ -111,7 +115,7 @@ impl Dispatcher {
             } => {
                 task.dispatch.job_slots.mark_in_use(slot);
                 let mut pending = self.end_call(task, id, cx)?;
-                self.adapt_to_execution(&pending, Load::Success, cx.now.mono);
+                self.adapt_to_execution(&mut pending, Load::Success, cx.now);
                 task.dispatch
                     .clear_evidence(input::offset(&pending.envelope));
                 let mut rules = self.outcome_rules();
@@ -159,7 +163,7 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
-        self.adapt_to_execution(&pending, Load::NoInformation, cx.now.mono);
+        self.adapt_to_execution(&mut pending, Load::NoInformation, cx.now);
         undo_execution(&mut pending);
         let next = self.outcome_rules().after_exclusion(&mut pending, cx);
         self.proceed(task, id, pending, next, cx)
@@ -178,10 +182,25 @@ impl Dispatcher {
     }
 
     /// With batches, the concurrency limit adapts to each batch instead.
-    fn adapt_to_execution(&mut self, pending: &ActiveDelivery, load: Load, now: Monotonic) {
-        if self.batches.is_none() {
-            let load = self.turns.load_for_all(load, &pending.tenant, now);
-            self.adapt_concurrency(pending.destination, pending.permit, load, now);
+    fn adapt_to_execution(&mut self, pending: &mut ActiveDelivery, load: Load, now: Now) {
+        if let Some(permit) = pending.permit.take() {
+            let load = self.turns.load_for_all(load, &pending.tenant, now.mono);
+            self.adapt_concurrency(pending.destination, permit, load, now);
+        }
+    }
+
+    fn record_response_size<'a>(
+        &mut self,
+        to: DestinationId,
+        outcomes: impl IntoIterator<Item = &'a Outcome>,
+    ) {
+        let outputs = outcomes.into_iter().flat_map(|outcome| match outcome {
+            Outcome::Done(outputs) => outputs.as_slice(),
+            Outcome::Failed(_) => &[],
+        });
+        let bytes = outputs.flat_map(|output| &output.value).map(Bytes::len);
+        if let Some(limiter) = &mut self.destinations.get_mut(to).limiter {
+            limiter.record_response_size(bytes.sum());
         }
     }
 
@@ -211,9 +230,12 @@ impl Dispatcher {
         pending.awaits_connection = false;
         self.turns.end_turn(&mut pending, cx.now.mono);
         task.dispatch.recovery.suspect = None;
-        *task.dispatch.in_flight_mut(pending.destination)? -= 1;
-        self.destinations.get_mut(pending.destination).in_flight -= 1;
-        self.destinations.record_end(pending.call);
+        task.dispatch.in_flight -= 1;
+        self.destinations.record_end(&pending);
+        pending.holds_back_key = pending.envelope.life.attempt > 0
+            && cx.policy.order.parks()
+            && cx.policy.order.mode != OrderMode::Strict
+            && pending.key.is_some_and(|key| task.waiting_behind(key) > 0);
         self.handler_crashes.end(id);
         self.in_flight = self.in_flight.saturating_sub(1);
         cx.outbox.mark_dirty(id.partition);
@@ -258,12 +280,12 @@ impl Dispatcher {
         None
     }
 
-    fn adapt_concurrency(
+    pub(super) fn adapt_concurrency(
         &mut self,
         to: DestinationId,
         permit: ConcurrencyPermit,
         load: Load,
-        now: Monotonic,
+        now: Now,
     ) {
         let has_breaker = self.has_breaker();
         let destination = self.destinations.get_mut(to);
@@ -274,13 +296,14 @@ impl Dispatcher {
             .batches
             .as_ref()
             .map_or(destination.in_flight, Batches::in_flight);
-        // With one call per timeout, the breaker would never see its minimum number of calls.
-        if limiter.end(permit, load, calls, now) == Responsiveness::Unresponsive
+        let was_unresponsive = limiter.is_unresponsive();
+        limiter.end(permit, load, calls, now);
+        if limiter.is_unresponsive()
+            && !was_unresponsive
             && has_breaker
             && !destination.scheduler.is_empty()
-            && !destination.breaker.state().is_open()
         {
-            destination.breaker.open(Trip::Failing, now);
+            self.destinations.record_unresponsive(to, now.mono);
         }
     }
 
@@ -308,9 +331,12 @@ impl Dispatcher {
         let mut outcomes = std::mem::take(&mut result.outcomes);
         if let Some(batches) = &mut self.batches
             && let Some(permit) = batches.end(result.id)
-            && scope != OutcomeScope::Cancelled
         {
-            let mut load = load_of_batch(&outcomes);
+            let mut load = match scope {
+                OutcomeScope::Cancelled => Load::NoInformation,
+                OutcomeScope::Record | OutcomeScope::Call => load_of_batch(&outcomes),
+            };
+            self.record_response_size(DESTINATION, outcomes.iter().map(|(_, outcome)| outcome));
             let ids = result
                 .excluded
                 .iter()
@@ -318,7 +344,7 @@ impl Dispatcher {
             if let Some(tenant) = self.turns.only_tenant(tasks, ids.copied(), scope) {
                 load = self.turns.load_for_all(load, &tenant, cx.now.mono);
             }
-            self.adapt_concurrency(DESTINATION, permit, load, cx.now.mono);
+            self.adapt_concurrency(DESTINATION, permit, load, cx.now);
         }
         let is_sent = |outcome: &Outcome| !matches!(outcome, Outcome::Failed(failure) if failure.cause.precedes_call());
         let size = outcomes
@@ -328,20 +354,25 @@ impl Dispatcher {
         if scope == OutcomeScope::Record || scope == OutcomeScope::Call && size < 2 {
             return outcomes;
         }
+        for (id, _) in outcomes.iter().skip(1) {
+            if let Some(pending) = turns::running(tasks, *id) {
+                pending.call.is_shared = true;
+            }
+        }
         let repeated = outcomes.extract_if(.., |(id, outcome)| match outcome {
             Outcome::Done(_) => false,
             Outcome::Failed(failure) if failure.cause.is_unsettled() => false,
-            Outcome::Failed(failure) if scope == OutcomeScope::Cancelled => failure.cause == Cause::Cut,
+            Outcome::Failed(failure) if scope == OutcomeScope::Cancelled => {
+                failure.cause == Cause::Cut
+            }
             Outcome::Failed(failure) => {
-                let pending = tasks.current(id.partition, id.epoch).and_then(|task| task.stage_mut(*id));
-                matches!(pending, Some(DeliveryStage::Running(pending)) if is_split(pending, failure, &self.limits, cx))
+                let pending = turns::running(tasks, *id);
+                pending.is_some_and(|pending| is_split(pending, failure, &self.limits, cx))
             }
         });
         let repeated: Vec<_> = repeated.collect();
         let has_split = scope == OutcomeScope::Call && !repeated.is_empty();
         self.counts.splits += u64::from(has_split);
-        // Thresholds count records. The automatic rule must not open before the halves are tried.
-        let mut is_counted = has_split;
         for (id, outcome) in repeated.into_iter().rev() {
             if let Outcome::Failed(failure) = outcome
                 && let Some(task) = tasks.current(id.partition, id.epoch)
@@ -359,13 +390,10 @@ impl Dispatcher {
                     pending.largest_batch = Some(if is_unknown { 1 } else { size.div_ceil(2) });
                 }
                 let is_refusal = is_split_after(rules, &failure);
-                if is_counted && !is_refusal {
-                    let breaker = self.destinations.breaker(DESTINATION);
-                    let signal =
-                        breaker.signal_of(classify(rules, &failure).verdict.class, &failure.cause);
-                    is_counted = breaker.automatic().is_none();
+                if has_split && !is_refusal {
+                    let class = classify(rules, &failure).verdict.class;
                     self.outcome_rules()
-                        .record_signal(&pending, signal, cx.now.mono);
+                        .record_failure(&mut pending, class, &failure, cx);
                 }
                 let wait = if is_refusal {
                     None
@@ -391,9 +419,8 @@ pub(super) fn load_of(outcome: &Outcome) -> Load {
         return Load::Success;
     };
     match cause {
-        Cause::Status {
-            status: 429 | 503, ..
-        } => Load::Rejected,
+        Cause::Status { status: 429, .. } => Load::Throttled,
+        Cause::Status { status: 503, .. } => Load::Unavailable,
         Cause::TimedOut
         | Cause::Status {
             status: 408 | 504, ..

@@ -1,20 +1,23 @@
-//! The servers that a worker calls, each with its own circuit breaker and concurrency limit.
+//! The servers that a worker calls, each with its own estimate: its health, which the circuit breaker
+//! follows, and its concurrency limit.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use redrive_core::config::policy::Policy;
+use redrive_core::config::policy::{Policy, USUAL_CONCURRENCY};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::state::recovery::ServerSet;
-use redrive_core::time::Monotonic;
+use redrive_core::time::{Monotonic, Now};
 use redrive_core::worker::breaker::{BreakerState, Trip};
+use redrive_core::worker::estimate::{ConcurrencyLimit, HandlerEstimate};
 
 use super::breaker::{Breaker, Signal};
 use super::concurrency::{ConcurrencyLimiter, NextCall, Purpose};
-use super::outage::Outage;
+use super::health::Health;
 use super::scheduler::Scheduler;
 use crate::call::{CallKind, DestinationId, DestinationTicket};
+use crate::delivery::ActiveDelivery;
 
 /// A breaker that was open for this long has seen an outage, and not just a few bad records.
 const OUTAGE: Duration = Duration::from_secs(2);
@@ -36,8 +39,8 @@ pub(super) struct Destinations {
 #[derive(Debug)]
 pub(super) struct Destination {
     pub(super) breaker: Breaker,
-    pub(super) outage: Outage,
-    /// `None` if the concurrency limit is fixed.
+    pub(super) health: Health,
+    /// `None` for a built-in handler.
     pub(super) limiter: Option<ConcurrencyLimiter>,
     pub(super) scheduler: Scheduler,
     /// Records whose calls are in flight.
@@ -47,14 +50,30 @@ pub(super) struct Destination {
     pub(super) responded_at: Monotonic,
     /// When the latest call began that has hung, and kept a slot of its source topic.
     pub(super) hangs_since: Monotonic,
-    ceiling: Option<usize>,
 }
 
 impl Destination {
     /// Whether the next call of a single record would be an extra one, beyond the concurrency limit.
-    pub(super) fn is_at_limit(&self) -> bool {
+    pub(super) fn is_at_limit(&self, now: Monotonic) -> bool {
         let limiter = self.limiter.as_ref();
-        limiter.is_some_and(|limiter| limiter.is_full(self.in_flight))
+        limiter.is_some_and(|limiter| limiter.is_full(self.in_flight, now))
+    }
+
+    /// Passes the result of a call to the circuit breaker with `update`.
+    fn update_breaker(&mut self, now: Monotonic, update: impl FnOnce(&mut Breaker)) {
+        let was_down =
+            self.breaker.sends_only_probes() && self.breaker.open_for(now) >= Some(OUTAGE);
+        update(&mut self.breaker);
+        self.breaker.follow(&self.health, now);
+        if !self.breaker.sends_only_probes() {
+            self.scheduler.end_probing();
+        }
+        if let Some(limiter) = &mut self.limiter
+            && was_down
+            && !self.breaker.sends_only_probes()
+        {
+            limiter.restart();
+        }
     }
 }
 
@@ -66,22 +85,16 @@ impl Destinations {
         let ceiling = policy
             .concurrency
             .map(|most| (most - reserved(most)).max(1));
-        // The limiter measures latency against the timeout.
-        let adapts = policy.adaptive_concurrency && !policy.handler_timeout.is_zero();
+        let memory = policy.memory_bytes.unwrap_or(usize::MAX) / count.unwrap_or(1);
         let destination = |_| Destination {
             breaker: Breaker::new(policy.breaker_counts),
-            outage: Outage::default(),
-            limiter: if adapts {
-                ceiling.map(|ceiling| ConcurrencyLimiter::new(ceiling, policy.handler_timeout))
-            } else {
-                None
-            },
+            health: Health::default(),
+            limiter: ceiling.map(|ceiling| ConcurrencyLimiter::new(ceiling, memory, policy)),
             scheduler: Scheduler::default(),
             in_flight: 0,
             called_at: Monotonic::default(),
             responded_at: Monotonic::default(),
             hangs_since: Monotonic::default(),
-            ceiling,
         };
         Self {
             first: destination(0),
@@ -94,9 +107,37 @@ impl Destinations {
         1 + self.others.len()
     }
 
-    /// The most calls that one destination may have in flight.
-    pub(super) const fn ceiling(&self) -> Option<usize> {
-        self.first.ceiling
+    /// The most calls in flight before a concurrency limit changes.
+    pub(super) fn reach(&self) -> Option<usize> {
+        self.iter()
+            .map(|destination| Some(destination.limiter.as_ref()?.reach()))
+            .sum()
+    }
+
+    /// The calls that the tenants divide. One tenant alone can still reach the concurrency limit.
+    pub(super) fn tenant_slots(&self) -> Option<usize> {
+        let slots = |limiter: &ConcurrencyLimiter| {
+            let wanted = (limiter.limit().calls * 5 / 4).max(USUAL_CONCURRENCY);
+            wanted.min(limiter.ceiling().calls)
+        };
+        let limiters = self.iter().flat_map(|destination| &destination.limiter);
+        limiters.map(slots).max()
+    }
+
+    pub(super) fn estimate(&self, policy: &Policy, now: Now) -> HandlerEstimate {
+        let limiters = || self.iter().flat_map(|destination| &destination.limiter);
+        let limits = || limiters().map(ConcurrencyLimiter::limit);
+        let calls = limits().map(|limit| limit.calls).sum::<usize>();
+        let calls = calls.min(policy.concurrency.unwrap_or(calls));
+        let health = |destination: &Destination| destination.health.summary(now.wall);
+        let latencies = limiters().filter_map(|limiter| limiter.latency(now.mono));
+        HandlerEstimate {
+            health: self.iter().map(health).max().unwrap_or_default(),
+            latency: latencies.max_by_key(|latency| (latency.slow_for, latency.recent)),
+            limit: limits()
+                .max_by_key(|limit| limit.calls)
+                .map(|highest| ConcurrencyLimit { calls, ..highest }),
+        }
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = DestinationId> + use<> {
@@ -154,15 +195,18 @@ impl Destinations {
         worst.unwrap_or_default()
     }
 
-    /// The destinations whose [`Outage`] is ongoing.
-    pub(super) fn in_outage(&self) -> ServerSet {
-        let ongoing = self.ids().filter(|id| self.get(*id).outage.is_ongoing());
-        ongoing.map(|id| id.0).collect()
+    /// The destinations that are failing, and not just for a moment.
+    pub(super) fn in_outage(&self, now: Monotonic) -> ServerSet {
+        let is_lasting = |destination: &Destination| {
+            destination.health.is_failing() && destination.breaker.unreported_until(now).is_none()
+        };
+        let failing = self.ids().filter(|id| is_lasting(self.get(*id)));
+        failing.map(|id| id.0).collect()
     }
 
-    pub(super) fn inherit_outage(&mut self, servers: ServerSet) {
+    pub(super) fn inherit_outage(&mut self, servers: ServerSet, now: Now) {
         for id in self.ids().filter(|id| servers.contains(id.0)) {
-            self.get_mut(id).outage.inherit();
+            self.get_mut(id).health.inherit_failure(now);
         }
     }
 
@@ -199,20 +243,14 @@ impl Destinations {
     ) -> NextCall {
         let destination = self.get(id);
         let breaker = self.breaker(id);
-        let ramp = breaker.ramp_step().map(|(calls, _)| calls);
-        if destination
-            .ceiling
-            .into_iter()
-            .chain(ramp)
-            .any(|most| calls >= most)
-        {
+        if breaker.ramp_step().is_some_and(|(most, _)| calls >= most) {
             return NextCall::Later;
         }
         let Some(limiter) = &destination.limiter else {
             return NextCall::Now;
         };
         let next = limiter.next_call(calls, purpose, now);
-        if breaker.is_failing() {
+        if breaker.sends_only_probes() {
             // The call is a probe too. Either purpose can allow it first.
             next.min(limiter.next_call(calls, Purpose::Probe, now))
         } else {
@@ -222,51 +260,75 @@ impl Destinations {
 
     pub(super) fn record_start(
         &mut self,
-        id: DestinationId,
-        attempt: CallKind,
+        record: &ActiveDelivery,
+        kind: CallKind,
         now: Monotonic,
     ) -> DestinationTicket {
-        self.get_mut(id).called_at = now;
-        let breaker = self.breaker_id(id);
-        let ticket = self.get_mut(breaker).breaker.record_start(attempt, now);
-        DestinationTicket { breaker, ticket }
+        let is_first = kind != CallKind::Retry && record.executions == 0;
+        let destination = self.get_mut(record.destination);
+        destination.called_at = now;
+        let number = destination.health.run.start(is_first.then_some(kind));
+        let beside = destination.in_flight;
+        let breaker = self.breaker_id(record.destination);
+        DestinationTicket {
+            breaker,
+            generation: self.get_mut(breaker).breaker.record_start(kind, now),
+            number,
+            kind,
+            beside,
+            is_first,
+            is_shared: false,
+        }
     }
 
-    pub(super) fn record_end(&mut self, call: DestinationTicket) {
-        self.get_mut(call.breaker).breaker.record_end(call.ticket);
+    /// The call of a record has ended or was lost.
+    pub(super) fn record_end(&mut self, record: &ActiveDelivery) {
+        let destination = self.get_mut(record.destination);
+        destination.in_flight -= 1;
+        destination.health.run.end(record.call.number);
     }
 
-    pub(super) fn record_signal(
-        &mut self,
-        call: DestinationTicket,
-        signal: Signal,
-        now: Monotonic,
-    ) {
-        let destination = self.get_mut(call.breaker);
+    /// Learns from the call of a record.
+    pub(super) fn record_result(&mut self, record: &ActiveDelivery, signal: Signal, now: Now) {
+        let call = record.call;
+        let destination = self.get_mut(record.destination);
         if !signal.is_failure() {
-            destination.responded_at = now;
+            destination.responded_at = now.mono;
         }
-        let was_down = destination.breaker.open_for(now) >= Some(OUTAGE);
-        destination.breaker.record_signal(call.ticket, signal, now);
-        if !destination.breaker.is_failing() {
-            destination.scheduler.end_probing();
+        if !call.is_shared {
+            let health = &mut destination.health;
+            health.record(record, call.beside, now);
+            if record.symptom.is_failure() {
+                health.run.fail(call, record.retry_at, now.mono);
+            } else {
+                health.run.respond(call, now.mono);
+            }
         }
-        if was_down
-            && destination.breaker.state() == BreakerState::Closed
-            && let Some(limiter) = &mut destination.limiter
-        {
-            limiter.restart(destination.in_flight);
-        }
+        self.get_mut(call.breaker)
+            .update_breaker(now.mono, |breaker| {
+                breaker.record_signal(call.generation, signal, now.mono);
+            });
+    }
+
+    /// Most calls to a destination time out, so too few end for any count.
+    pub(super) fn record_unresponsive(&mut self, id: DestinationId, now: Monotonic) {
+        let destination = self.get_mut(id);
+        destination.health.run.declare_outage(now);
+        destination.update_breaker(now, |breaker| {
+            if !breaker.state().is_open() {
+                breaker.open(Trip::Failing, now);
+            }
+        });
     }
 
     pub(super) fn probe_again(&mut self, call: DestinationTicket, now: Monotonic) {
         self.get_mut(call.breaker)
             .breaker
-            .probe_again(call.ticket, now);
+            .probe_again(call.generation, now);
     }
 
     pub(super) fn is_probe(&self, call: DestinationTicket) -> bool {
-        self.get(call.breaker).breaker.is_probe(call.ticket)
+        self.get(call.breaker).breaker.is_probe(call.generation)
     }
 
     /// Whether a flood has begun after this call did. Such a call must not add a dead letter, or all

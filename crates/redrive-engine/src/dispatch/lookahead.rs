@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use redrive_core::time::Monotonic;
-use redrive_core::worker::breaker::{BreakerState, Trip};
 
 use super::concurrency::NextCall;
 use super::destination::Destinations;
@@ -27,7 +26,10 @@ pub(super) fn update(
 ) {
     let lookahead = if idle == Some(NextCall::Now) {
         Lookahead::All
-    } else if destinations.state() == BreakerState::Open(Trip::Failing) {
+    } else if destinations
+        .ids()
+        .any(|to| destinations.breaker(to).is_failing())
+    {
         Lookahead::Source
     } else {
         Lookahead::None

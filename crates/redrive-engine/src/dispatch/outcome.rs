@@ -14,7 +14,7 @@ use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Lane;
 use redrive_core::retry::{self, Step};
-use redrive_core::time::Monotonic;
+use redrive_core::time::Now;
 use redrive_core::worker::breaker::Trip;
 use redrive_core::worker::calls::{CallCounts, FailureKind};
 
@@ -22,10 +22,12 @@ use super::attempt::FailingKeys;
 use super::breaker::{Breaker, Signal};
 use super::destination::Destinations;
 use super::handler_crash::{self, HandlerCrashTracker};
+use super::health::{Blame, Health, Progress, symptom_of};
 use super::limits::WorkerLimits;
 use super::party;
 use super::random::Random;
 use super::turns::Turns;
+use crate::call::Symptom;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, Verification};
 use crate::failure;
@@ -55,6 +57,7 @@ pub(super) enum AfterCall {
 struct AttemptEnd {
     attempts_used: u32,
     next: Step,
+    blame: Blame,
 }
 
 /// Decides what follows the result of one call, and passes the result to the parts that learn from
@@ -90,7 +93,7 @@ impl OutcomeHandler<'_> {
             }
             Outcome::Done(_) | Outcome::Failed(_) => match check_outputs(outcome, cx.policy) {
                 Outcome::Done(outputs) => {
-                    self.record_signal(pending, Signal::Success, cx.now.mono);
+                    self.record_success(pending, cx.now);
                     self.failing_keys.record_success(pending.key);
                     self.succeeded(pending, outputs, cx)
                 }
@@ -127,28 +130,43 @@ impl OutcomeHandler<'_> {
         AfterCall::Settle(Disposition::Filtered)
     }
 
-    /// Passes what a call says about the handler to its tenant's breaker. It goes to the pipeline's
-    /// too, unless it is a failure of that tenant alone.
-    pub(super) fn record_signal(
+    pub(super) fn record_failure(
         &mut self,
-        pending: &ActiveDelivery,
-        signal: Signal,
-        now: Monotonic,
+        pending: &mut ActiveDelivery,
+        class: Class,
+        failure: &Failure,
+        cx: &Context<'_>,
     ) {
+        pending.symptom = symptom_of(class, &failure.cause);
+        let signal = self.breaker(pending).signal_of(class, &failure.cause);
+        let wait = retry::plausible_wait(cx.policy, failure.retry_after);
+        pending.retry_at = wait.map(|wait| cx.now.mono.plus(wait));
+        self.record_result(pending, signal, cx.now);
+    }
+
+    fn record_success(&mut self, pending: &mut ActiveDelivery, now: Now) {
+        pending.symptom = Symptom::Success;
+        self.record_result(pending, Signal::Success, now);
+    }
+
+    /// Passes what a call says about the handler to the estimate of its tenant. It goes to that of
+    /// the destination too, unless it is a failure of that tenant alone.
+    fn record_result(&mut self, pending: &ActiveDelivery, signal: Signal, now: Now) {
         if !signal.is_failure() {
             self.handler_crashes.record_response(pending.destination);
         }
+        let has_failed = pending.symptom.is_failure();
         // A topic has no breaker. Only that of the server can let its records for other servers pass.
-        let may_be_outage = signal.is_failure()
+        let may_be_outage = has_failed
             && self.turns.are_topics()
-            && self.destinations.is_silent(pending.destination, now);
-        if may_be_outage && self.turns.has_hung(pending, now) {
+            && self.destinations.is_silent(pending.destination, now.mono);
+        if may_be_outage && self.turns.has_hung(pending, now.mono) {
             self.destinations.get_mut(pending.destination).hangs_since = pending.turn.called_at;
         }
-        if signal.is_failure() && !may_be_outage && self.turns.fails_alone(&pending.tenant, now) {
-            self.destinations.probe_again(pending.call, now);
+        if has_failed && !may_be_outage && self.turns.fails_alone(&pending.tenant, now.mono) {
+            self.destinations.probe_again(pending.call, now.mono);
         } else {
-            self.destinations.record_signal(pending.call, signal, now);
+            self.destinations.record_result(pending, signal, now);
         }
         self.turns.record_signal(pending, signal, self.limits, now);
     }
@@ -157,31 +175,33 @@ impl OutcomeHandler<'_> {
         self.destinations.breaker(pending.destination)
     }
 
-    /// Whether a retry that fails now costs no attempt. While new records wait, the probes include
-    /// them, so the breaker is not open merely for a few bad retries.
-    fn preserves_attempts(&self, pending: &ActiveDelivery, now: Monotonic) -> bool {
-        let breaker = self.breaker(pending);
-        let destination = self.destinations.get(pending.destination);
-        breaker.preserves_attempts(now)
-            || self.turns.preserves_attempts(&pending.tenant, now)
-            || breaker.is_failing() && destination.scheduler.has_new_records()
+    /// The estimate that judges the failure of a record: its tenant's if that fails, or else its
+    /// destination's.
+    fn judge(&mut self, pending: &ActiveDelivery) -> &mut Health {
+        let of_tenant = self.turns.failing_health(&pending.tenant);
+        of_tenant.unwrap_or(&mut self.destinations.get_mut(pending.destination).health)
     }
 
-    /// Whether a failure must not exhaust its record.
-    fn is_in_outage(&self, pending: &ActiveDelivery) -> bool {
-        let outage = &self.destinations.get(pending.destination).outage;
-        self.limits.has_breaker() && outage.covers(pending.started_at)
+    /// Whose fault the last failure of a record is.
+    fn blame(&mut self, pending: &ActiveDelivery, progress: Progress, now: Now) -> Blame {
+        let scheduler = &self.destinations.get(pending.destination).scheduler;
+        let breaker = self.breaker(pending);
+        if breaker.preserves_attempts(scheduler, now.mono) {
+            return Blame::Handler;
+        }
+        // Records may stay in a short tier only if a circuit breaker limits their calls.
+        let is_rationed =
+            breaker.is_automatic() || self.turns.is_stopped(&pending.tenant, now.mono);
+        match self.judge(pending).blame(pending, progress, now) {
+            Blame::Handler if is_rationed => Blame::Handler,
+            _ if !self.limits.has_breaker() => Blame::Record,
+            Blame::Handler => Blame::Unproven,
+            other @ (Blame::Record | Blame::Unproven | Blame::Guess) => other,
+        }
     }
 
     fn count_success(&mut self, pending: &ActiveDelivery, cx: &Context<'_>) {
-        let destination = self.destinations.get_mut(pending.destination);
-        destination.outage.record_success(cx.now.mono);
         self.counts.succeeded += 1;
-        if let Some(started) = pending.started_at
-            && pending.executions == 1
-        {
-            self.counts.times.add(cx.now.mono.since(started));
-        }
         for party in party::parties_of(pending, self.destinations, cx.policy) {
             self.counts.parties.add_success(party);
         }
@@ -216,7 +236,6 @@ impl OutcomeHandler<'_> {
         cx: &Context<'_>,
     ) -> AfterCall {
         let policy = cx.policy;
-        let now = cx.now;
         if failure.cause == Cause::NoToken {
             self.await_token(&failure, cx);
             return requeue_uncounted(pending);
@@ -237,8 +256,7 @@ impl OutcomeHandler<'_> {
         if !is_rejected {
             pending.effect_status = EffectStatus::MayBeApplied;
         }
-        let signal = self.breaker(pending).signal_of(class, &failure.cause);
-        self.record_signal(pending, signal, now.mono);
+        self.record_failure(pending, class, &failure, cx);
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.executions = life
@@ -326,7 +344,7 @@ impl OutcomeHandler<'_> {
         // A success after a failed execution is not reported to a closed circuit breaker, which
         // must open if every execution times out.
         if pending.executions == 0 || self.breaker(pending).state().is_open() {
-            self.record_signal(pending, Signal::Success, cx.now.mono);
+            self.record_success(pending, cx.now);
         }
         match check_outputs(outcome, cx.policy) {
             Outcome::Done(outputs) => self.succeeded(pending, outputs, cx),
@@ -362,8 +380,7 @@ impl OutcomeHandler<'_> {
             .is_some_and(|last| last.reason == Reason::Pending);
         if was_pending
             && life.executions >= cx.policy.schedule.most_attempts().saturating_mul(most)
-            && !self.preserves_attempts(pending, cx.now.mono)
-            && !self.is_in_outage(pending)
+            && self.may_exhaust_unapplied(pending, cx)
         {
             let verdict = Verdict {
                 class: Class::Unknown,
@@ -374,6 +391,20 @@ impl OutcomeHandler<'_> {
             return AfterCall::Settle(Disposition::DeadLetter(verdict));
         }
         AfterCall::Execute
+    }
+
+    fn may_exhaust_unapplied(&mut self, pending: &mut ActiveDelivery, cx: &Context<'_>) -> bool {
+        pending.symptom = Symptom::Error;
+        let progress = Progress {
+            schedule: cx.policy.schedule.delays.iter().sum(),
+            is_last_attempt: true,
+        };
+        let blame = self.blame(pending, progress, cx.now);
+        if blame == Blame::Guess {
+            self.judge(pending)
+                .record_guess(pending, progress.schedule, cx.now);
+        }
+        matches!(blame, Blame::Record | Blame::Guess)
     }
 
     fn undecided(
@@ -414,10 +445,7 @@ impl OutcomeHandler<'_> {
             return self.not_called(lane, pending, failure, cx);
         }
         let classified = classify_unverified(&cx.policy.failure.rules, &failure);
-        let signal = self
-            .breaker(pending)
-            .signal_of(classified.verdict.class, &failure.cause);
-        self.record_signal(pending, signal, cx.now.mono);
+        self.record_failure(pending, classified.verdict.class, &failure, cx);
         let mut failure = failure;
         failure.detail.insert_str(0, "verify: ");
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
@@ -436,10 +464,6 @@ impl OutcomeHandler<'_> {
         cx: &Context<'_>,
     ) {
         self.failing_keys.record_failure(pending.key);
-        if !matches!(verdict.class, Class::Permanent | Class::Poison) {
-            let destination = self.destinations.get_mut(pending.destination);
-            destination.outage.record_failure(pending);
-        }
         if let Some(wait) = retry::plausible_wait(cx.policy, failure.retry_after) {
             self.turns.retry_after(pending, wait, cx.now.mono);
         }
@@ -488,17 +512,28 @@ impl OutcomeHandler<'_> {
 
     /// The attempt count of a record whose delivery ends with this failure, and where it goes.
     fn attempt_end(
-        &self,
+        &mut self,
         pending: &ActiveDelivery,
         failure: &Classified,
         cx: &Context<'_>,
     ) -> AttemptEnd {
         let life = &pending.envelope.life;
         let after = |attempt| retry::after_failure(cx.policy, failure, attempt, life, cx.now.wall);
-        // It stays in its tier, or the probes of an outage would use up its attempts.
-        let uses_no_attempt = pending.awaits_connection
-            || self.preserves_attempts(pending, cx.now.mono) && life.attempt > 0;
         let attempt = life.attempt.saturating_add(1);
+        let exhausted = Step::DeadLetter(Reason::Exhausted);
+        let mut next = after(attempt);
+        let progress = Progress {
+            schedule: retry::schedule_length(cx.policy, failure),
+            is_last_attempt: next == exhausted,
+        };
+        let blame = if pending.symptom.is_failure() && !progress.schedule.is_zero() {
+            self.blame(pending, progress, cx.now)
+        } else {
+            Blame::Record
+        };
+        // It stays in its tier, or the probes of an outage would use up its attempts.
+        let uses_no_attempt =
+            pending.awaits_connection || blame == Blame::Handler && life.attempt > 0;
         let gets_extra_attempt = || {
             self.breaker(pending).counts_outages()
                 && handler_crash::may_be_caused_by_another_record(
@@ -506,7 +541,7 @@ impl OutcomeHandler<'_> {
                     &failure.verdict,
                     cx.policy,
                 )
-                && after(attempt) == Step::DeadLetter(Reason::Exhausted)
+                && (progress.is_last_attempt || blame == Blame::Guess)
         };
         if uses_no_attempt || gets_extra_attempt() {
             let next = after(life.attempt.max(1));
@@ -514,6 +549,7 @@ impl OutcomeHandler<'_> {
                 return AttemptEnd {
                     attempts_used: life.attempt,
                     next,
+                    blame,
                 };
             }
             // In its last attempt it would count as exhausted, and reconnect in place like a record
@@ -522,13 +558,14 @@ impl OutcomeHandler<'_> {
                 return AttemptEnd {
                     attempts_used: attempt,
                     next,
+                    blame,
                 };
             }
         }
-        let exhausted = Step::DeadLetter(Reason::Exhausted);
-        let mut next = after(attempt);
-        let is_repeated = next == exhausted && self.is_in_outage(pending);
-        if is_repeated {
+        let is_repeated = next == exhausted && matches!(blame, Blame::Handler | Blame::Unproven);
+        if blame == Blame::Guess && matches!(next, Step::Tier { .. }) {
+            next = exhausted;
+        } else if is_repeated {
             // It repeats the last step of its schedule, which a rule may have shortened.
             let earlier = (1..=life.attempt.min(cx.policy.schedule.most_attempts())).rev();
             next = earlier
@@ -542,6 +579,7 @@ impl OutcomeHandler<'_> {
                 Step::Tier { .. } | Step::DeadLetter(_) => attempt,
             },
             next,
+            blame,
         }
     }
 
@@ -554,7 +592,12 @@ impl OutcomeHandler<'_> {
         let AttemptEnd {
             attempts_used: attempt,
             next: mut step,
+            blame,
         } = self.attempt_end(pending, &failure, cx);
+        if blame == Blame::Guess && matches!(step, Step::DeadLetter(_)) {
+            let schedule = retry::schedule_length(cx.policy, &failure);
+            self.judge(pending).record_guess(pending, schedule, cx.now);
+        }
         if pending.awaits_connection && step == Step::DeadLetter(Reason::Exhausted) {
             let deadline_at = pending.envelope.life.deadline_at;
             if deadline_at.is_none_or(|deadline| cx.now.wall.plus(CONNECTION_WAIT) <= deadline) {

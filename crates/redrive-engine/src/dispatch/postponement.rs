@@ -69,7 +69,7 @@ impl Dispatcher {
             return None;
         }
         let breaker = self.destinations.breaker(to);
-        let allows_first_attempts = breaker.passes_first_attempts(cx.now.mono);
+        let allows_first_attempts = breaker.passes_first_attempts();
         for (partition, share) in self.destinations.get(to).scheduler.iter() {
             if allows_first_attempts && share == Share::New {
                 continue;

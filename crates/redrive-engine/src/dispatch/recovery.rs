@@ -84,10 +84,10 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
     if has_marker && (!task.is_revoking() || has_called_left()) {
         // Records behind a hot key extend the range. It changes in steps, since each change is
         // committed.
-        let window = cx.policy.flow.window.max(1);
+        let window = (*cx.window).max(1);
         let reach = |(lane, count): (&LaneState, usize)| {
             let queued = lane.window.behind_key() / window * window;
-            (most + queued).max(lane.window.len().saturating_sub(count))
+            (window * 2 + queued).max(lane.window.len().saturating_sub(count))
         };
         let reach = if task.commit_order == CommitOrder::Key {
             lanes().map(reach).max()

@@ -150,6 +150,13 @@ impl Scheduler {
         })
     }
 
+    /// Picks the probe of a destination that still gets its new records.
+    pub(super) fn next_redelivery(&mut self, weights: &Shares) -> Option<(Partition, Share)> {
+        let is_waiting = |share| share != Share::New && !self.waiting.of(share).is_empty();
+        let share = self.shares.next(weights, is_waiting)?;
+        self.next_task(share)
+    }
+
     /// The oldest records keep opening the breaker, so those that were read ahead go first.
     pub(super) fn prefer_newest(&mut self, destination: DestinationId, tasks: &Tasks) {
         let queues = tasks

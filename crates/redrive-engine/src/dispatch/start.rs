@@ -41,10 +41,9 @@ impl Dispatcher {
         let state = breaker.state();
         let is_failing = breaker.is_failing();
         let probe_at = breaker.blocked_until(now);
-        let follows_failures = breaker.follows_failures();
-        let allows_first_attempts = probe_at.is_some()
-            && breaker.passes_first_attempts(now)
-            && self.destinations.get(to).scheduler.has_new_records();
+        let passes_first_attempts = breaker.passes_first_attempts();
+        let allows_first_attempts =
+            passes_first_attempts && self.destinations.get(to).scheduler.has_new_records();
         let scheduler = &self.destinations.get(to).scheduler;
         let healthy_probe = (is_failing && scheduler.wants_healthy_probe(probe_at))
             .then(|| self.turns.healthy_probe(to, scheduler, tasks))
@@ -61,19 +60,29 @@ impl Dispatcher {
             return self.postpone(to, tasks, cx);
         }
         self.last_served = to;
-        // Probes and the steps after them test the handler with single records.
-        if self.batches.is_some() && state == BreakerState::Closed {
-            return self.dispatch_batch(tasks, cx);
-        }
         let destination = self.destinations.get_mut(to);
-        let is_extra = destination.is_at_limit();
+        let follows_long_runs = is_failing && destination.health.run.follows_long_runs(now);
+        let is_extra = destination.is_at_limit(now);
         let scheduler = &mut destination.scheduler;
+        let redelivery = (passes_first_attempts && probe_at.is_none() && healthy_probe.is_none())
+            .then(|| scheduler.next_redelivery(self.limits.shares()))
+            .flatten();
+        // Probes and the steps after them test the handler with single records.
+        if self.batches.is_some()
+            && (state == BreakerState::Closed || allows_first_attempts && redelivery.is_none())
+        {
+            return self.dispatch_batch(state, tasks, cx);
+        }
         let at = if let Some((at, tenant)) = healthy_probe {
             scheduler.record_healthy_probe();
             self.turns.use_as_probe(&tenant, now);
             at
+        } else if let Some((partition, share)) = redelivery {
+            let picked = QueuePosition::front(to, partition, share);
+            let better = self.turns.better_probe(picked, scheduler, tasks, now);
+            better.unwrap_or(picked)
         } else if is_failing && !allows_first_attempts {
-            if follows_failures {
+            if follows_long_runs {
                 scheduler.prefer_newest(to, tasks);
             }
             let picked = scheduler.next_probe(to, tasks, &mut self.jitter)?;
@@ -216,12 +225,18 @@ impl Dispatcher {
             // It stays in doubt until the handler reports that it has done nothing.
             life.in_doubt = policy.verifies();
         }
+        let life = &pending.envelope.life;
+        let by_deadline = life.deadline_at.map(|at| at.minus(policy.deadline));
+        pending.schedule_began_at = match life.replay {
+            Some(_) => by_deadline,
+            None => life.first_attempt_at,
+        };
         pending.started_at.get_or_insert(now.mono);
         pending.turn.called_at = now.mono;
         let to = pending.destination;
         let lane = pending.read_from.acts_as(id.lane);
         let attempt = self.failing_keys.attempt(lane, pending.key);
-        pending.call = self.destinations.record_start(to, attempt, now.mono);
+        pending.call = self.destinations.record_start(&pending, attempt, now.mono);
         self.handler_crashes
             .start(id, &mut pending, policy, now.mono);
         let destination = self.destinations.get_mut(to);
@@ -229,7 +244,7 @@ impl Dispatcher {
             pending.executions = pending.executions.saturating_add(1);
             pending.verification = None;
             if let (Some(limiter), None) = (&mut destination.limiter, &self.batches) {
-                pending.permit = limiter.start(attempt, destination.in_flight, now.mono);
+                pending.permit = Some(limiter.start(attempt, destination.in_flight, now.mono));
             }
         }
         let mut delivery = first_call(id, Arc::clone(&pending.envelope));
@@ -241,7 +256,7 @@ impl Dispatcher {
         let release = if is_first { pending.release } else { None };
         *stage = DeliveryStage::Running(pending);
 
-        *task.dispatch.in_flight_mut(to)? += 1;
+        task.dispatch.in_flight += 1;
         destination.in_flight += 1;
         self.in_flight = self.in_flight.saturating_add(1);
         self.limits.record_call(share_of(lane), now.mono);
@@ -251,7 +266,12 @@ impl Dispatcher {
 
     /// Sends one batch if it is due. Returns the first queued record instead if it ends without a
     /// call.
-    fn dispatch_batch(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) -> Option<Completion> {
+    fn dispatch_batch(
+        &mut self,
+        state: BreakerState,
+        tasks: &mut Tasks,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
         let batches = self.batches.as_mut()?;
         let mut limits = batches.limits();
         let scheduler = &self.destinations.get(DESTINATION).scheduler;
@@ -279,7 +299,7 @@ impl Dispatcher {
             let next = self
                 .batches
                 .as_mut()?
-                .next_queue(scheduler, self.limits.shares());
+                .next_queue(scheduler, self.limits.shares(), state);
             let Some((partition, share)) = next else {
                 break;
             };

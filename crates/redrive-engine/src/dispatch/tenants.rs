@@ -19,17 +19,20 @@ use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantStatus};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Partition};
-use redrive_core::time::Monotonic;
+use redrive_core::time::{Monotonic, Now};
 
 use self::activity::{Activity, FailedCall};
-use self::evidence::{Evidence, Health};
+use self::evidence::{Evidence, Standing};
 use self::hanging::HangingSlots;
 use self::pace::Pace;
 use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};
+use super::health::Health;
 use super::queue::share_of;
 use super::rate::TokenBucket;
+use super::whole;
 use crate::call::TenantSlots;
+use crate::delivery::ActiveDelivery;
 
 mod activity;
 mod evidence;
@@ -282,6 +285,7 @@ impl Tenants {
         TenantSlots {
             slots,
             since: now,
+            beside: held - slots,
             called_at: now,
             shares_failure: false,
         }
@@ -349,7 +353,7 @@ impl Tenants {
     pub(super) fn is_untried(&self, tenant: &Tenant) -> bool {
         self.active
             .get(tenant)
-            .is_some_and(|activity| activity.calls == 1 && activity.health() == Health::Unknown)
+            .is_some_and(|activity| activity.calls == 1 && activity.standing() == Standing::Unknown)
     }
 
     /// A call of this tenant probes the pipeline's breaker. Another would add no information.
@@ -415,49 +419,62 @@ impl Tenants {
     /// What a call says about the load of the handler, apart from the tenant's own failures.
     pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant, now: Monotonic) -> Load {
         let is_own = self.fails_alone(tenant, now);
-        match load {
+        let is_rejection = matches!(load, Load::Unavailable | Load::Throttled);
+        if is_rejection && (is_own || self.evidence.rejects_by_tenant(now)) {
             // It has taken a slot like any other response, so the limit may have to grow.
-            Load::Rejected if is_own || self.evidence.rejects_by_tenant(now) => Load::Error,
-            Load::TimedOut if is_own => Load::NoInformation,
-            Load::Success | Load::Error | Load::Rejected | Load::TimedOut | Load::NoInformation => {
-                load
-            }
+            Load::Error
+        } else if is_own && load == Load::TimedOut {
+            Load::NoInformation
+        } else {
+            load
         }
     }
 
     pub(super) fn record_signal(
         &mut self,
-        tenant: &Tenant,
-        turn: TenantSlots,
+        record: &ActiveDelivery,
         signal: Signal,
         probe_every: Duration,
-        now: Monotonic,
+        now: Now,
     ) {
-        let started = turn.called_at;
+        let tenant = &record.tenant;
+        let has_failed = record.symptom.is_failure();
+        let started = record.turn.called_at;
         let call = FailedCall {
             started,
-            has_hung: self.has_hung(turn, now),
+            has_hung: self.has_hung(record.turn, now.mono),
             responded_from: self.evidence.responded_from(),
         };
-        let probe_every = self.has_breaker(tenant).then_some(probe_every);
-        let health = self.update(tenant, now, |activity| {
-            let before = activity.health();
-            activity.record_call(signal, started, now);
+        let has_breaker = self.has_breaker(tenant);
+        let standing = self.update(tenant, now.mono, |activity| {
+            let before = activity.standing();
+            activity.record_call(signal, started, now.mono);
+            if has_breaker && (has_failed || activity.health.is_some()) {
+                activity
+                    .health
+                    .get_or_insert_default()
+                    .record(record, record.turn.beside, now);
+            }
+            // A 500 stops a tenant only if most of its keys fail.
+            let may_stop = has_breaker && (signal.is_failure() || activity.is_failing());
             // Records without a tenant have nothing in common, so one says nothing about the next.
-            match (is_named(tenant), signal.is_failure()) {
-                (true, true) => activity.record_failure(call, now, probe_every),
+            match (is_named(tenant), has_failed) {
+                (true, true) => {
+                    activity.record_failure(call, now.mono, may_stop.then_some(probe_every));
+                }
                 (true, false) => activity.record_response(started),
                 (false, _) => {}
             }
             match activity.group() {
-                Group::Hanging => activity.health(),
+                Group::Hanging => activity.standing(),
                 Group::Healthy | Group::Other => before,
             }
         });
-        if signal.is_failure() {
-            self.evidence.record_failure(tenant, health, now);
+        if has_failed {
+            self.evidence.record_failure(tenant, standing, now.mono);
         } else {
-            self.evidence.record_response(tenant, health, started, now);
+            self.evidence
+                .record_response(tenant, standing, started, now.mono);
         }
     }
 
@@ -486,10 +503,9 @@ impl Tenants {
             .is_some_and(|activity| activity.is_stopped(now))
     }
 
-    pub(super) fn preserves_attempts(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.active
-            .get(tenant)
-            .is_some_and(|activity| activity.preserves_attempts(now))
+    pub(super) fn failing_health(&mut self, tenant: &Tenant) -> Option<&mut Health> {
+        let health = self.active.get_mut(tenant)?.health.as_deref_mut();
+        health.filter(|health| health.spares_attempts())
     }
 
     pub(super) fn congestion(
@@ -738,12 +754,11 @@ impl Tenants {
                 || self.hanging.has_room(activity.scheduled_at, capacity, now))
     }
 
-    #[expect(clippy::as_conversions, reason = "rounds down, and saturates")]
     fn limit_of(&self, tenant: &Tenant) -> WorkerLimit {
         let limit = self.limits.of(tenant);
         let per_second = |rate: Rate| f64::from(rate.count) / rate.per.as_secs_f64();
         // A share such as 1/49 is not exact, and must not round a whole result down.
-        let part = |calls: u32| (f64::from(calls) * self.share + 1e-9) as usize;
+        let part = |calls: u32| whole(f64::from(calls) * self.share + 1e-9);
         WorkerLimit {
             weight: limit.weight.max(1),
             rate: limit.rate.map(|rate| per_second(rate) * self.share),

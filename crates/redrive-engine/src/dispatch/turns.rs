@@ -11,12 +11,13 @@ use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStat
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job;
 use redrive_core::record::position::{Lane, Partition};
-use redrive_core::time::Monotonic;
+use redrive_core::time::{Monotonic, Now};
 use redrive_core::worker::batch::OutcomeScope;
 
 use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};
 use super::destination::Destinations;
+use super::health::Health;
 use super::limits::WorkerLimits;
 use super::overflow::can_leave;
 use super::queue::{self, End, QueuePosition};
@@ -40,17 +41,17 @@ pub(crate) struct Turns {
     tenants: Option<Tenants>,
     /// Records that should no longer wait for their tenants in memory.
     evicted: VecDeque<DeliveryId>,
-    /// The most calls that one destination may have in flight.
-    ceiling: Option<usize>,
+    /// The calls that the tenants divide.
+    pub(super) slots: Option<usize>,
     sweep_at: Option<Monotonic>,
 }
 
 impl Turns {
-    pub(super) fn new(policy: &Policy, ceiling: Option<usize>, seed: u64) -> Self {
+    pub(super) fn new(policy: &Policy, slots: Option<usize>, seed: u64) -> Self {
         Self {
             tenants: policy.has_turns().then(|| Tenants::new(policy, seed)),
             evicted: VecDeque::new(),
-            ceiling,
+            slots,
             sweep_at: None,
         }
     }
@@ -452,11 +453,11 @@ impl Turns {
         pending: &ActiveDelivery,
         signal: Signal,
         limits: &WorkerLimits,
-        now: Monotonic,
+        now: Now,
     ) {
         if let Some(tenants) = &mut self.tenants {
             let probe_every = limits.probe_every().unwrap_or(PROBE_EVERY);
-            tenants.record_signal(&pending.tenant, pending.turn, signal, probe_every, now);
+            tenants.record_signal(pending, signal, probe_every, now);
         }
     }
 
@@ -476,10 +477,9 @@ impl Turns {
         }
     }
 
-    pub(super) fn preserves_attempts(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.tenants
-            .as_ref()
-            .is_some_and(|tenants| tenants.preserves_attempts(tenant, now))
+    /// The estimate of a tenant, if it blames the failures on the tenant and not on its records.
+    pub(super) fn failing_health(&mut self, tenant: &Tenant) -> Option<&mut Health> {
+        self.tenants.as_mut()?.failing_health(tenant)
     }
 
     pub(crate) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
@@ -547,9 +547,9 @@ impl Turns {
 
     fn capacity(&self, cx: &Context<'_>) -> Capacity {
         let per_call = cx.records_per_call;
-        let window = cx.policy.flow.window;
+        let window = *cx.window;
         // Without a concurrency limit, the windows limit the calls.
-        let slots = self.ceiling.map(|calls| calls * per_call);
+        let slots = self.slots.map(|calls| calls * per_call);
         Capacity {
             load_size: cx.policy.deferral.load_size,
             slots: slots.unwrap_or(window - window / 4),
@@ -573,7 +573,7 @@ pub(super) fn stays_suspended(task: &Task, id: DeliveryId, cx: &Context<'_>) -> 
     is_paused_at(task, id) && !can_leave(task, id, cx)
 }
 
-fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
+pub(super) fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
     let DeliveryStage::Running(pending) = tasks.current(id.partition, id.epoch)?.stage_mut(id)?
     else {
         return None;

@@ -40,13 +40,12 @@ impl Engine {
         let turns = &self.assignment.dispatcher.turns;
         let (tenants, unlisted_tenants) =
             reported_tenants(turns.statuses(&self.assignment.tasks, now.mono));
+        let worker = self.worker_status(now);
+        let concurrency_limit = worker.handler.limit.map(|limit| limit.calls);
         Stats {
-            worker: self.worker_status(now),
+            worker,
             gauges: Gauges {
-                concurrency_limit: self
-                    .assignment
-                    .dispatcher
-                    .concurrency_limit(&self.config.policy),
+                concurrency_limit,
                 breaker_configured: Some(usize::from(self.assignment.dispatcher.has_breaker())),
             },
             memory: self.memory_use(),
@@ -76,12 +75,7 @@ impl Engine {
             if let DeliveryStage::Running(pending) = &entry.stage
                 && let Some(first) = pending.started_at
             {
-                // The permit and the turn are those of the latest call, if it has them.
-                let age = now.since(
-                    first
-                        .max(pending.permit.started)
-                        .max(pending.turn.called_at),
-                );
+                let age = now.since(first.max(pending.turn.called_at));
                 if age >= HUNG_AFTER {
                     let parties = self
                         .assignment
@@ -111,9 +105,8 @@ impl Engine {
     }
 
     pub(crate) fn worker_status(&self, now: Now) -> WorkerStatus {
-        let tasks = self.assignment.tasks.iter();
-        let paused = tasks.filter(|task| task.control.pause().is_some()).count();
-        self.assignment.dispatcher.status(paused, now.mono)
+        let dispatcher = &self.assignment.dispatcher;
+        dispatcher.status(&self.assignment.tasks, &self.config.policy, now)
     }
 
     pub(crate) fn task_statuses(&self, now: Now) -> impl Iterator<Item = (Partition, TaskStatus)> {

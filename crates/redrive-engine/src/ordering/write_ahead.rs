@@ -487,7 +487,7 @@ pub(super) fn possible_duplicates_end(
     let source = lanes.get(Lane::Source.index())?;
     let flow = &cx.policy.flow;
     let most_uncommitted =
-        MAX_RECORDS + flow.batch + 2 * flow.window + cx.policy.out_of_order.queued;
+        MAX_RECORDS + flow.batch + 2 * cx.policy.largest_window() + cx.policy.out_of_order.queued;
     let may_repeat = match lane {
         Lane::Source => !source.has_committed_past_inherited(most_uncommitted),
         Lane::Held | Lane::Tier(_) => true,

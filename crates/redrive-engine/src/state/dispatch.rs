@@ -24,8 +24,8 @@ pub(crate) const CRASH_LOOP: u32 = 2;
 /// The dispatcher's state in one task.
 #[derive(Debug, Default)]
 pub(crate) struct DispatchState {
-    /// Records whose calls are in flight, by destination.
-    in_flight: Vec<usize>,
+    /// Records whose calls are in flight.
+    pub(crate) in_flight: usize,
     pub(crate) queued: CallQueues,
     /// Records that cannot take their tenant's turn: the task makes no calls, or the tenant is paused
     /// and they cannot leave memory.
@@ -36,8 +36,8 @@ pub(crate) struct DispatchState {
 }
 
 impl DispatchState {
-    pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.iter().sum()
+    pub(crate) const fn in_flight(&self) -> usize {
+        self.in_flight
     }
 
     /// Whether a record waits until a job ends.
@@ -83,13 +83,6 @@ impl DispatchState {
             Lookahead::Source => lane == Lane::Source,
             Lookahead::All => true,
         }
-    }
-
-    pub(crate) fn in_flight_mut(&mut self, to: DestinationId) -> Option<&mut usize> {
-        if self.in_flight.len() <= to.0 {
-            self.in_flight.resize(to.0 + 1, 0);
-        }
-        self.in_flight.get_mut(to.0)
     }
 
     /// The next record for the first destination.
@@ -168,11 +161,6 @@ impl DispatchState {
             CommitOrder::Key => state.in_doubt_for_next_owner,
         };
         Some(policy.most_in_doubt()?.max(in_doubt_for_next_owner))
-    }
-
-    /// Records whose calls to one destination are in flight.
-    pub(crate) fn in_flight_to(&self, to: DestinationId) -> usize {
-        self.in_flight.get(to.0).copied().unwrap_or(0)
     }
 
     /// Returns whether it has changed.

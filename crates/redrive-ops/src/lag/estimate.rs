@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::lag::calls::millis;
 use crate::lag::report::PipelineLag;
-use redrive_core::worker::estimate::{Bound, HandlerHealth, Latency};
+use redrive_core::config::limits::Bound;
+use redrive_core::worker::estimate::{HandlerHealth, Latency};
 
 const HEALTHS: [HandlerHealth; 4] = [
     HandlerHealth::Up,

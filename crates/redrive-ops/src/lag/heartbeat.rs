@@ -51,7 +51,7 @@ pub struct Heartbeat {
     /// Whether the health is [`HandlerHealth::Failing`].
     #[serde(skip_serializing_if = "is_default")]
     pub outage: bool,
-    /// The name of a [`Bound`](redrive_core::worker::estimate::Bound).
+    /// The name of a [`Bound`](redrive_core::config::limits::Bound).
     #[serde(skip_serializing_if = "is_default")]
     pub concurrency_bound: Option<String>,
     pub calls: Calls,

@@ -46,6 +46,7 @@ impl Plan {
         let mut plan = self.clone();
         let mut policy = Arc::unwrap_or_clone(plan.policy.clone());
         super::leave_capacity(&mut plan, &mut policy, &mut random);
+        policy.adaptive_window = false;
         policy.flow.window = 16;
         policy.concurrency = Some(12);
         if let Some(jobs) = &mut policy.jobs {

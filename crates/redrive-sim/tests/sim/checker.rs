@@ -210,7 +210,7 @@ pub(crate) struct Checker {
     overtaking: Overtaking,
     strict: StrictOrder,
     backlogs: backlog::Backlogs,
-    pub(crate) outages: outage::Outages,
+    outages: outage::Outages,
     cases: Cases,
     failures: Failures,
     /// The slots in the state topic, each with its task.
@@ -402,7 +402,6 @@ impl Checker {
             let current = (task.backlogged.clone(), task.mark.parking, outage);
             let previous = self.last_marks.insert(holding, current.clone());
             changes |= previous.is_some_and(|previous| previous != current);
-            self.outages.was_marked |= !task.mark.recovery.outage.is_empty();
             // Another client has overwritten the count of deferred records, or the loss.
             changes |= mark.is_none() && (task.mark.deferred.is_some() || task.mark.lost.is_some());
             // An owner commits before its first call, even if nothing changed since the previous

@@ -91,12 +91,12 @@ impl World {
         (outcome, takes)
     }
 
-    /// Once only failing records are left, they look like an outage, and would repeat their last tier for a
-    /// day. The handler rejects them after some rounds instead.
+    /// Records whose failures may be an outage would repeat their last tier for a day.
+    /// The handler rejects them after some rounds instead.
     fn has_outlasted_schedule(&self, delivery: &Delivery) -> bool {
         let policy = &self.plan.policy;
         let most = (policy.schedule.most_attempts() + EXTRA_ROUNDS) * policy.in_place.executions;
-        self.checker.outages.was_marked
+        policy.limits.breaker.is_some()
             && self.now > self.plan.faults_end
             && delivery.envelope.life.executions >= most
     }

@@ -32,6 +32,7 @@ fn plan(number: u64, order: CommitOrder) -> Plan {
         ..Policy::clone(&plan.policy)
     };
     policy.flow.window = 16;
+    policy.adaptive_window = false;
     policy.in_place.executions = 1;
     policy.order.key = OrderKey::Record;
     policy.order.held = HeldBounds::default();
@@ -72,6 +73,7 @@ fn interrupted(fault: Fault) -> Plan {
     policy.handler_timeout = Duration::from_secs(120);
     policy.failure.expires_after = None;
     policy.flow.window = 8;
+    policy.adaptive_window = false;
     let calls = plan.out_of_order.as_mut().unwrap();
     calls.slow_calls = SlowCalls::Percent(100);
     calls.tail = Duration::from_secs(120);

@@ -20,6 +20,7 @@ fn plans(has_mode: fn(&OrderPolicy) -> bool) -> impl Iterator<Item = Plan> {
     plans.zip([1, 3, 1, 3]).map(|(mut plan, per_key)| {
         let policy = Arc::make_mut(&mut plan.policy);
         policy.flow.window = 2;
+        policy.adaptive_window = false;
         policy.order.held.per_key = per_key;
         Plan {
             keys: 3,

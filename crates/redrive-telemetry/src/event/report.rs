@@ -250,7 +250,7 @@ fn log_outage_start(t: &Telemetry) {
         pipeline = t.pipeline,
         worker = t.worker,
         hint = "check the handler and its dependencies",
-        "calls keep failing: records are retried until a call succeeds or their deadline ends"
+        "calls keep failing: records keep their attempts until calls succeed or their deadline ends"
     );
 }
 

@@ -16,6 +16,7 @@ use crate::parser::{ByteRange, ParseResult};
 use crate::request_header::{check_name, check_once, header};
 use crate::section::{Field, Section};
 use crate::shape::{OFF, Shape, TableKeys};
+use redrive_core::config::policy::USUAL_CONCURRENCY;
 use redrive_core::record::HeaderName;
 use redrive_core::record::pointer::Pointer;
 
@@ -35,7 +36,7 @@ pub(super) fn read(section: &Section<'_>) -> ParseResult<HttpHandler> {
     let max_response_size = MAX_RESPONSE_SIZE.read(section);
     Ok(HttpHandler {
         timeout,
-        concurrency: CONCURRENCY.read(section),
+        concurrency: concurrency(section),
         protocol,
         headers: headers.collect(),
         token: TOKEN.read(section),
@@ -57,6 +58,15 @@ pub(super) fn read(section: &Section<'_>) -> ParseResult<HttpHandler> {
         code: code?,
         verify: verify.transpose()?,
     })
+}
+
+/// Parses the ceiling of the concurrency limit.
+pub(super) fn concurrency(section: &Section<'_>) -> usize {
+    if ADAPTIVE_CONCURRENCY.read(section) {
+        CONCURRENCY.read(section)
+    } else {
+        CONCURRENCY.read_or(section, USUAL_CONCURRENCY)
+    }
 }
 
 /// Parses the form `{ json = "/pointer" }` of `body`. Its keywords belong to the payload.
@@ -104,9 +114,9 @@ table!(
     pub(super) const CONCURRENCY: Setting<usize> = key(
         "concurrency",
         &Numbers(1..=10_000),
-        "The maximum number of concurrent calls per worker: {min} to {max}. Default: {default}.",
+        "The ceiling of the [concurrency limit](backpressure.md#adaptive-concurrency) of each worker: {min} to {max}. Default: {default}, as far as the memory budget and the limit on open files allow; 64 with `adaptive-concurrency = false`.",
     )
-    .with_default("64");
+    .with_default("10000");
 
     pub(super) const ADAPTIVE_CONCURRENCY: Setting<bool> = key(
         "adaptive-concurrency",
@@ -150,7 +160,7 @@ table!(
     const PROTOCOL: Setting<HttpProtocol> = key(
         "protocol",
         &[("http1", HttpProtocol::Http1), ("http2", HttpProtocol::Http2)],
-        "HTTP/1.1 with keep-alive, or [HTTP/2](http-handler.md#http2) on one connection. There is no negotiation, so the servers of `url` and `verify` must support it. Default: {default}.",
+        "HTTP/1.1 with keep-alive, or [HTTP/2](http-handler.md#http2). There is no negotiation, so the servers of `url` and `verify` must support it. Default: {default}.",
     )
     .with_default("http1");
 

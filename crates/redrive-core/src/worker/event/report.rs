@@ -80,7 +80,7 @@ pub enum Report {
     },
     /// The worker's circuit breaker changed state.
     Breaker(BreakerState),
-    /// So many calls in a row have failed that no record is exhausted.
+    /// So many keys fail that the failures are blamed on the handler.
     OutageStarted,
     /// Records are exhausted again.
     OutageEnded,

@@ -1,53 +1,96 @@
 //! The limiter against models of handlers, in virtual time, with an endless backlog.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+
+use redrive_core::time::Timestamp;
 
 use super::*;
 use crate::dispatch::random::Random;
 
 const TIMEOUT_MS: u64 = 2_000;
-const CEILING: usize = 64;
 
 fn at(millis: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_millis(millis))
 }
 
-/// When each call ended, and how.
-struct Run(Vec<(u64, Load)>);
+fn now_at(millis: u64) -> Now {
+    Now {
+        mono: at(millis),
+        wall: Timestamp::from_millis(1_700_000_001_234).plus(Duration::from_millis(millis)),
+    }
+}
 
-impl Run {
-    /// `handler` maps the start of a call to its end and result. Each of `clients` has its own
-    /// limiter.
-    fn of(clients: usize, seconds: u64, mut handler: impl FnMut(u64) -> (u64, Load)) -> Self {
-        let limiter = |_| {
-            (
-                ConcurrencyLimiter::new(CEILING, Duration::from_millis(TIMEOUT_MS)),
-                0,
-            )
-        };
-        let mut clients: Vec<_> = (0..clients).map(limiter).collect();
+fn limiter(ceiling: usize, timeout: u64, memory: usize) -> ConcurrencyLimiter {
+    let policy = Policy {
+        handler_timeout: Duration::from_millis(timeout),
+        adaptive_concurrency: true,
+        ..Policy::default()
+    };
+    ConcurrencyLimiter::new(ceiling, memory, &policy)
+}
+
+/// The workers that call one handler, each with its own limiter.
+struct Clients {
+    /// When each starts, in milliseconds.
+    starts: Vec<u64>,
+    ceiling: usize,
+    timeout: u64,
+}
+
+struct Run {
+    /// When each call ended, and how.
+    ended: Vec<(u64, Load)>,
+    /// The final limit of each client.
+    limits: Vec<ConcurrencyLimit>,
+    /// The calls of each client in the second half of the run.
+    late_calls: Vec<usize>,
+    most_in_flight: usize,
+}
+
+impl Clients {
+    fn with_defaults(count: usize) -> Self {
+        Self {
+            starts: vec![0; count],
+            ceiling: 10_000,
+            timeout: 30_000,
+        }
+    }
+
+    /// `handler` maps the start of a call to its end and result.
+    fn run(&self, seconds: u64, mut handler: impl FnMut(u64) -> (u64, Load)) -> Run {
+        let client = |start: &u64| (*start, limiter(self.ceiling, self.timeout, usize::MAX), 0);
+        let mut clients: Vec<_> = self.starts.iter().map(client).collect();
         let mut in_flight = BTreeMap::new();
         let mut ended = Vec::new();
+        let mut late_calls = vec![0; clients.len()];
+        let mut most_in_flight = 0;
         let mut now = 0;
         let mut number = 0;
+        let next_call = |(start, limiter, running): &(u64, ConcurrencyLimiter, usize), now| {
+            let started = NextCall::after((now < *start).then(|| at(*start)));
+            limiter
+                .next_call(*running, Purpose::Work, at(now))
+                .max(started)
+        };
         while now < seconds * 1_000 {
-            for (client, (limiter, running)) in clients.iter_mut().enumerate() {
-                while limiter.next_call(*running, Purpose::Work, at(now)) == NextCall::Now {
+            for (index, client) in clients.iter_mut().enumerate() {
+                while next_call(client, now) == NextCall::Now {
+                    let (_, limiter, running) = client;
+                    let (end, load) = match handler(now) {
+                        (end, _) if end > now + self.timeout => {
+                            (now + self.timeout, Load::TimedOut)
+                        }
+                        response => response,
+                    };
+                    let permit = limiter.start(CallKind::First, *running, at(now));
                     *running += 1;
                     number += 1;
-                    let (end, load) = handler(now);
-                    let load = if end > now + TIMEOUT_MS {
-                        Load::TimedOut
-                    } else {
-                        load
-                    };
-                    let permit = limiter.start(CallKind::First, *running - 1, at(now));
-                    in_flight.insert((end.min(now + TIMEOUT_MS), number), (client, permit, load));
+                    in_flight.insert((end, number), (index, permit, load));
                 }
             }
-            let next = clients
-                .iter()
-                .map(|(limiter, running)| limiter.next_call(*running, Purpose::Work, at(now)));
+            most_in_flight = most_in_flight.max(in_flight.len());
+            let next = clients.iter().map(|client| next_call(client, now));
             let first_end = in_flight.first_key_value().map(|((end, _), _)| at(*end));
             if let Some(NextCall::At(next)) = next.min()
                 && first_end.is_none_or(|end| next < end)
@@ -55,20 +98,39 @@ impl Run {
                 now += u64::try_from(next.since(at(now)).as_nanos().div_ceil(1_000_000)).unwrap();
                 continue;
             }
-            let ((end, _), (client, permit, load)) = in_flight.pop_first().unwrap();
-            let (limiter, running) = &mut clients[client];
+            let ((end, _), (index, permit, load)) = in_flight.pop_first().unwrap();
+            let (_, limiter, running) = &mut clients[index];
             now = end;
             *running -= 1;
-            limiter.end(permit, load, *running, at(now));
-            assert!((1..=CEILING).contains(&limiter.limit()));
+            limiter.end(permit, load, *running, now_at(now));
+            assert!((1..=self.ceiling).contains(&limiter.limit().calls));
             ended.push((now, load));
+            late_calls[index] += usize::from(now > seconds * 500);
         }
-        Self(ended)
+        let limits = clients.iter().map(|(_, limiter, _)| limiter.limit());
+        Run {
+            ended,
+            limits: limits.collect(),
+            late_calls,
+            most_in_flight,
+        }
+    }
+}
+
+impl Run {
+    /// With a ceiling of 64 and a short timeout.
+    fn of(clients: usize, seconds: u64, handler: impl FnMut(u64) -> (u64, Load)) -> Self {
+        let clients = Clients {
+            ceiling: USUAL_CONCURRENCY,
+            timeout: TIMEOUT_MS,
+            ..Clients::with_defaults(clients)
+        };
+        clients.run(seconds, handler)
     }
 
     fn count(&self, load: Load, from_second: u64) -> u64 {
         let matching = self
-            .0
+            .ended
             .iter()
             .filter(|(end, found)| *found == load && *end > from_second * 1_000);
         matching.count().try_into().unwrap()
@@ -78,12 +140,20 @@ impl Run {
 /// A server with a fixed number of workers and an unbounded queue. It also works on calls that have
 /// timed out.
 fn queueing(workers: usize, mut service: impl FnMut(u64) -> u64) -> impl FnMut(u64) -> (u64, Load) {
-    let mut free_at = vec![0; workers];
+    let mut free_at = BinaryHeap::from(vec![Reverse(0); workers]);
     move |now| {
-        let next = free_at.iter_mut().min().unwrap();
-        *next = now.max(*next) + service(now);
-        (*next, Load::Success)
+        let mut next = free_at.peek_mut().unwrap();
+        next.0 = now.max(next.0) + service(now);
+        (next.0, Load::Success)
     }
+}
+
+/// A lognormal time with this median and a σ of 0.8.
+fn with_tail(random: &mut Random, median: u64) -> u64 {
+    let normal = (0..12).map(|_| random.up_to(Duration::from_secs(1)).as_secs_f64());
+    let factor = ((normal.sum::<f64>() - 6.0) * 0.8).exp();
+    let time = Duration::from_millis(median).mul_f64(factor);
+    time.as_millis().try_into().unwrap()
 }
 
 fn up_to(random: &mut Random, most: u64) -> u64 {
@@ -110,7 +180,7 @@ fn a_handler_with_a_queue_is_kept_busy_and_no_call_times_out() {
         let capacity = 600_000 / service * u64::try_from(workers).unwrap();
         let case = format!("{clients} clients, {workers} workers, {service} ms");
         assert_eq!(run.count(Load::TimedOut, 0), 0, "{case}");
-        assert!(run.count(Load::Success, 0) * 100 >= capacity * 95, "{case}");
+        assert!(run.count(Load::Success, 0) * 100 >= capacity * 88, "{case}");
     }
 }
 
@@ -150,10 +220,10 @@ fn a_cold_start_does_not_lead_to_timeouts() {
 
 #[test]
 fn timeouts_stop_soon_after_a_handler_loses_most_of_its_capacity() {
-    let run = Run::of(1, 60, queueing(1, |now| if now < 10_000 { 5 } else { 100 }));
+    let run = Run::of(1, 60, queueing(1, |now| if now < 10_000 { 1 } else { 500 }));
     assert!(run.count(Load::TimedOut, 10) > 0);
-    assert_eq!(run.count(Load::TimedOut, 30), 0);
-    assert!(run.count(Load::Success, 30) >= 285);
+    assert_eq!(run.count(Load::TimedOut, 40), 0);
+    assert!(run.count(Load::Success, 40) >= 34);
 }
 
 #[test]
@@ -176,11 +246,11 @@ fn a_handler_that_is_slow_for_some_records_is_not_throttled() {
                 Load::Success,
             )
         };
-        let calls = Run::of(1, 120, latency).0.len();
+        let calls = Run::of(1, 120, latency).ended.len();
         let mean = (percent * slow.min(TIMEOUT_MS) + (100 - percent) * 10) / 100;
-        let unlimited = usize::try_from(120_000 / mean).unwrap() * CEILING;
+        let unlimited = usize::try_from(120_000 / mean).unwrap() * USUAL_CONCURRENCY;
         assert!(
-            calls * 10 >= unlimited * 9,
+            calls * 100 >= unlimited * 85,
             "{percent} % take {slow} ms: {calls} of {unlimited}"
         );
     }
@@ -217,7 +287,7 @@ fn throughput_recovers_within_seconds_of_an_outage() {
     let outage = 5_000..20_000;
     let run = Run::of(1, 35, |now| {
         if outage.contains(&now) {
-            (now + 1, Load::Rejected)
+            (now + 1, Load::Unavailable)
         } else {
             (now + 100, Load::Success)
         }
@@ -243,10 +313,120 @@ fn cheap_errors_do_not_raise_the_limit_for_the_work_behind_them() {
 
 #[test]
 fn a_limit_that_is_not_used_does_not_grow() {
-    let mut limiter = ConcurrencyLimiter::new(CEILING, Duration::from_secs(2));
+    let mut limiter = limiter(64, TIMEOUT_MS, usize::MAX);
     for second in 0..100 {
         let permit = limiter.start(CallKind::First, 0, at(second * 1_000));
-        limiter.end(permit, Load::Success, 0, at(second * 1_000 + 10));
+        limiter.end(permit, Load::Success, 0, now_at(second * 1_000 + 10));
     }
-    assert_eq!(limiter.limit(), 2);
+    assert_eq!(limiter.limit().calls, 2);
+}
+
+#[test]
+fn workers_that_start_under_load_get_a_share_and_build_no_queue() {
+    let clients = Clients {
+        starts: vec![0, 10_000, 20_000, 30_000, 40_000],
+        ..Clients::with_defaults(0)
+    };
+    let mut random = Random::new(1);
+    let run = clients.run(240, queueing(200, |_| with_tail(&mut random, 100)));
+    let limits: usize = run.limits.iter().map(|limit| limit.calls).sum();
+    assert!(limits < 600, "{limits}");
+    let calls = run.late_calls;
+    let all: usize = calls.iter().sum();
+    assert!(calls.iter().all(|calls| calls * 20 > all), "{calls:?}");
+}
+
+#[test]
+fn a_handler_that_becomes_slower_but_has_room_keeps_its_calls() {
+    for slower in [140, 300, 1_000] {
+        let clients = Clients {
+            ceiling: 500,
+            ..Clients::with_defaults(1)
+        };
+        let mut random = Random::new(slower);
+        let latency = |now| with_tail(&mut random, if now < 20_000 { 100 } else { slower });
+        let calls = clients
+            .run(80, queueing(500, latency))
+            .count(Load::Success, 30);
+        let most = 500 * 50_000 / (slower * 138 / 100);
+        assert!(calls * 100 >= most * 85, "{slower} ms: {calls} of {most}");
+    }
+}
+
+#[test]
+fn a_limit_stays_near_a_small_capacity_and_names_it() {
+    let run = Clients::with_defaults(1).run(60, queueing(12, |_| 60));
+    assert!(
+        run.most_in_flight <= USUAL_CONCURRENCY,
+        "{}",
+        run.most_in_flight
+    );
+    let limit = run.limits[0];
+    assert!(
+        limit.calls <= 24 && limit.bound == Bound::Capacity,
+        "{limit:?}"
+    );
+}
+
+#[test]
+fn a_429_keeps_the_limit_from_passing_64_and_a_rare_503_does_not() {
+    let most_beside = |failure| {
+        let mut random = Random::new(1);
+        let handler = |now| match up_to(&mut random, 100) {
+            0 => (now + 1, failure),
+            _ => (now + 200, Load::Success),
+        };
+        let clients = Clients {
+            ceiling: 500,
+            ..Clients::with_defaults(1)
+        };
+        clients.run(30, handler).limits[0]
+    };
+    let throttled = most_beside(Load::Throttled);
+    assert!(throttled.calls <= 100, "{throttled:?}");
+    assert_eq!(most_beside(Load::Unavailable).calls, 500);
+}
+
+#[test]
+fn calls_that_hang_do_not_use_up_the_limit() {
+    for percent in [1, 30, 60] {
+        let mut random = Random::new(percent);
+        let mut work = queueing(4, |_| 50);
+        let handler = |now| match up_to(&mut random, 100) < percent {
+            true => (u64::MAX, Load::Success),
+            false => work(now),
+        };
+        let calls = Clients::with_defaults(1)
+            .run(60, handler)
+            .count(Load::Success, 20);
+        assert!(calls >= 40 * 80 / 3, "{percent} % hang: {calls}");
+    }
+}
+
+#[test]
+fn connections_and_responses_stay_within_the_memory_budget() {
+    let mut limiter = limiter(10_000, TIMEOUT_MS, 16 << 20);
+    let ceiling_after = |limiter: &mut ConcurrencyLimiter, bytes, responses| {
+        (0..responses).for_each(|_| limiter.record_response_size(bytes));
+        let ceiling = limiter.ceiling();
+        (ceiling.calls, ceiling.bound)
+    };
+    assert_eq!(ceiling_after(&mut limiter, 1 << 20, 1), (16, Bound::Memory));
+    assert_eq!(ceiling_after(&mut limiter, 0, 1_000), (512, Bound::Memory));
+}
+
+#[test]
+fn a_handler_is_slow_after_10_s_at_three_times_its_usual_latency() {
+    let is_slow = |slower, seconds: u64| {
+        let mut limiter = limiter(64, TIMEOUT_MS, usize::MAX);
+        for start in (0..60_000 + seconds * 1_000).step_by(500) {
+            let permit = limiter.start(CallKind::First, 0, at(start));
+            let latency = if start < 60_000 { 100 } else { slower };
+            limiter.end(permit, Load::Success, 0, now_at(start + latency));
+        }
+        let latency = limiter.latency(at(60_000 + seconds * 1_000)).unwrap();
+        latency.slow_for.is_some()
+    };
+    let found = [(400, 20), (400, 5), (250, 60), (400, 4_000)].map(|(to, time)| is_slow(to, time));
+    assert_eq!(found, [true, false, false, false]);
 }

@@ -14,7 +14,7 @@ use redrive_core::time::Monotonic;
 
 use super::overload::{MAX_FUTILE_REJECTION_RATIO, Overload, OverloadDetector};
 use crate::call::{CallKind, ThrottleTicket};
-use crate::dispatch::float;
+use crate::dispatch::{float, whole};
 
 /// The rejection ratio at which the limit is stable.
 const TARGET_REJECTION_RATIO: f64 = 0.02;
@@ -95,6 +95,10 @@ struct Sample {
 }
 
 impl Throttle {
+    pub(super) fn limit(&self) -> Option<usize> {
+        Some(whole(self.limit?.load().ceil()))
+    }
+
     /// Whether this many calls use all slots.
     pub(super) fn is_full(&self, calls: usize) -> bool {
         self.limit

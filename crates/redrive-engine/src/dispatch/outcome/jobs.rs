@@ -20,7 +20,6 @@ use redrive_core::worker::calls::{FailureKind, POLL_URL};
 use super::{AfterCall, OutcomeHandler, check_outputs};
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, WaitsFor};
-use crate::dispatch::breaker::Signal;
 use crate::failure;
 
 impl OutcomeHandler<'_> {
@@ -33,7 +32,7 @@ impl OutcomeHandler<'_> {
         retry_after: Option<Duration>,
         cx: &Context<'_>,
     ) -> AfterCall {
-        self.record_signal(pending, Signal::Success, cx.now.mono);
+        self.record_success(pending, cx.now);
         self.failing_keys.record_success(pending.key);
         self.count_success(pending, cx);
         job::open(&mut pending.envelope, location);
@@ -149,15 +148,14 @@ impl OutcomeHandler<'_> {
         pending.effect_status = EffectStatus::MayBeApplied;
         let failure = match check_outputs(outcome, cx.policy) {
             Outcome::Done(outputs) => {
-                self.record_signal(pending, Signal::Success, cx.now.mono);
+                self.record_success(pending, cx.now);
                 return self.succeeded(pending, outputs, cx);
             }
             Outcome::Failed(failure) => failure,
         };
         let classified = classify(&cx.policy.failure.rules, &failure);
         let class = classified.verdict.class;
-        let signal = self.breaker(pending).signal_of(class, &failure.cause);
-        self.record_signal(pending, signal, cx.now.mono);
+        self.record_failure(pending, class, &failure, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.executions = life.executions.saturating_add(1);
         life.in_doubt &= class == Class::Unknown || failure.cause.follows_success();

@@ -8,9 +8,10 @@ use redrive_core::config::tenant::{TenantState, TenantStatus};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
 
-use super::evidence::Health;
+use super::evidence::Standing;
 use super::{Group, Listing};
-use crate::dispatch::breaker::{FIRST_PROBE, GRACE_PERIOD, Signal};
+use crate::dispatch::breaker::{FIRST_PROBE, Signal};
+use crate::dispatch::health::Health;
 use crate::dispatch::rate::{RoundRobin, TokenBucket};
 
 /// The breaker opens after this many failed calls that started after the tenant's latest success.
@@ -62,6 +63,8 @@ pub(super) struct Activity {
     /// The time of its next call, if it waits for the slots of the hanging tenants.
     pub(super) scheduled_at: Option<Monotonic>,
     breaker: Option<OpenBreaker>,
+    /// `None` until a call has failed.
+    pub(super) health: Option<Box<Health>>,
     failures: u64,
     failed_at: Monotonic,
 }
@@ -101,15 +104,15 @@ impl Activity {
         }
     }
 
-    pub(super) const fn health(&self) -> Health {
+    pub(super) const fn standing(&self) -> Standing {
         if self.is_healthy {
-            Health::Healthy
+            Standing::Healthy
         } else if self.consecutive_failures == 0 {
-            Health::Unknown
+            Standing::Unknown
         } else if self.hangs || self.is_alone && self.is_open() {
-            Health::FailingAlone
+            Standing::FailingAlone
         } else {
-            Health::Failing
+            Standing::Failing
         }
     }
 
@@ -180,10 +183,9 @@ impl Activity {
         most.min(fitting).min(self.bucket.available(now, within))
     }
 
-    /// Whether a retry that fails now costs no attempt.
-    pub(super) fn preserves_attempts(&self, now: Monotonic) -> bool {
-        self.breaker
-            .is_some_and(|open| now.since(open.since) < GRACE_PERIOD)
+    /// Whether most of its keys fail.
+    pub(super) fn is_failing(&self) -> bool {
+        self.health.as_deref().is_some_and(Health::is_failing)
     }
 
     /// A call that started at `started` has ended with this signal.
@@ -255,6 +257,7 @@ impl Activity {
         let hung_at = self.hangs.then_some(self.failed_at);
         let failing_at = probe_at.max(hung_at).max(self.scheduled_at);
         failing_at.is_some_and(|at| at.plus(FAILURES_LAST) > now)
+            || self.is_failing()
             || self.retry_at > now
             || !self.bucket.is_full(now)
     }

@@ -17,7 +17,7 @@ const RECOVERY_LASTS: Duration = Duration::from_secs(10);
 
 /// What is known about the tenant of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Health {
+pub(super) enum Standing {
     /// Its previous call got a response.
     Healthy,
     #[default]
@@ -42,26 +42,26 @@ impl Evidence {
     pub(super) fn record_response(
         &mut self,
         tenant: &Tenant,
-        health: Health,
+        standing: Standing,
         started: Monotonic,
         now: Monotonic,
     ) {
         self.responded_from = self.responded_from.max(started);
-        match health {
-            Health::Healthy => self.serves_healthy_until = now.plus(RESPONSE_LASTS),
-            Health::Failing | Health::FailingAlone => {
+        match standing {
+            Standing::Healthy => self.serves_healthy_until = now.plus(RESPONSE_LASTS),
+            Standing::Failing | Standing::FailingAlone => {
                 self.recovers_until = now.plus(RECOVERY_LASTS);
             }
-            Health::Unknown => {}
+            Standing::Unknown => {}
         }
         self.push(tenant, true);
     }
 
-    pub(super) fn record_failure(&mut self, tenant: &Tenant, health: Health, now: Monotonic) {
-        let is_telling = match health {
-            Health::Healthy => true,
-            Health::Unknown | Health::Failing => !self.serves_healthy(now),
-            Health::FailingAlone => false,
+    pub(super) fn record_failure(&mut self, tenant: &Tenant, standing: Standing, now: Monotonic) {
+        let is_telling = match standing {
+            Standing::Healthy => true,
+            Standing::Unknown | Standing::Failing => !self.serves_healthy(now),
+            Standing::FailingAlone => false,
         };
         if is_telling {
             self.push(tenant, false);

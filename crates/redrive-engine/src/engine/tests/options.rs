@@ -278,15 +278,8 @@ fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
     assert_eq!(deployment.run(1_000).len(), 80);
     deployment.answers(status(503));
     deployment.run(10_000);
-    assert_eq!(
-        deployment
-            .worker
-            .engine
-            .assignment
-            .dispatcher
-            .concurrency_limit(&deployment.worker.engine.config.policy),
-        Some(1)
-    );
+    let stats = deployment.worker.engine.stats(deployment.worker.now);
+    assert_eq!(stats.gauges.concurrency_limit, Some(1));
 }
 
 fn unique_ids(scope: &str) -> Deployment {

@@ -121,7 +121,7 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
     let failure = lag.failure.as_ref();
     why.extend(failure.map(|failure| format!(": {}", failure.summary)));
     if health(lag) == HandlerHealth::Failing && !lag.workers.iter().any(|worker| worker.open) {
-        why.push_str("; no record is exhausted until a call succeeds");
+        why.push_str("; records keep their attempts until calls succeed");
     }
     let mut hints = Vec::from_iter(failure.and_then(|failure| failure.hint).map(str::to_owned));
     let action = if is_retried {

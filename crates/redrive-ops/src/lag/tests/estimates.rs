@@ -9,9 +9,8 @@ use super::world::World;
 use crate::lag::estimate::limits;
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::problems::{self, ProblemKind, Severity};
-use redrive_core::worker::estimate::{
-    Bound, ConcurrencyLimit, HandlerEstimate, HandlerHealth, Latency,
-};
+use redrive_core::config::limits::Bound;
+use redrive_core::worker::estimate::{ConcurrencyLimit, HandlerEstimate, HandlerHealth, Latency};
 use redrive_core::worker::status::Stats;
 
 const IDLE: &str = "wait 2";

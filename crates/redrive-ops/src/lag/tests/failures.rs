@@ -375,7 +375,7 @@ fn an_inherited_outage_is_critical_while_retries_wait() {
         (lag.exit_code == 1).then_some(lag.reason)
     };
     let reason = outage("write retry.2d 5 0, wait 2").unwrap();
-    assert!(reason.ends_with("no record is exhausted until a call succeeds"));
+    assert!(reason.ends_with("records keep their attempts until calls succeed"));
     assert_eq!(outage("wait 2"), None);
 }
 

@@ -3,9 +3,11 @@
 
 use bytes::Bytes;
 use redrive_core::config::options::BreakerCounts;
+use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::failure::rule::Rule;
 use redrive_core::record::Header;
 use redrive_core::record::position::TierIndex;
+use redrive_core::time::Timestamp;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
@@ -356,6 +358,7 @@ impl Checker {
         }
         if reason == Some("exhausted")
             && attempt < most
+            && !has_failed_for_a_schedule(headers, copy.record.timestamp, by.policy)
             && !Exemption::ExecutionsSpent
                 .covers(by.policy.verifies() && answer.is_none() && is_spent)
         {
@@ -364,7 +367,16 @@ impl Checker {
         }
         if reason == Some("exhausted") && answer.is_some() {
             let holding = by.holding(consumed.place.partition);
-            self.outages.check_exhausted(holding, source, by.policy)?;
+            let holds_records = || {
+                let log = cluster.log(source.place);
+                let key = original.map(|stored| &stored.record.key);
+                let mut later = log.data(source.offset + 1, log.end());
+                by.policy.order.parks()
+                    && (by.policy.order.key != OrderKey::Record
+                        || later.any(|(_, stored)| Some(&stored.record.key) == key))
+            };
+            self.outages
+                .check_exhausted(holding, source, holds_records, by.policy)?;
         }
         if reason.is_none() || lineage::text(headers, "redrive-class").is_none() {
             return broken(
@@ -400,4 +412,18 @@ impl Checker {
             self.unfinished -= 1;
         }
     }
+}
+
+/// Whether a record whose attempts an outage has spared has been failing for as long as it would have
+/// taken to use them.
+fn has_failed_for_a_schedule(headers: &[Header], now: Timestamp, policy: &Policy) -> bool {
+    let first = lineage::number(headers, "redrive-first-attempt-at");
+    let failing_for = first.map(|first| now.since(Timestamp::from_millis(first)));
+    // A plan's rule has only one of the tiers.
+    let schedule = if policy.failure.rules.is_empty() {
+        policy.schedule.delays.iter().sum()
+    } else {
+        policy.schedule.delays.first().copied().unwrap_or_default()
+    };
+    policy.limits.breaker.is_some() && policy.order.parks() && failing_for >= Some(schedule)
 }

@@ -1,4 +1,5 @@
-//! Checks that no record is exhausted after 20 failed calls in a row for more than one key.
+//! Checks that no record is exhausted by a failure that speaks of the handler, or while the first calls
+//! of many keys fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +12,24 @@ use super::super::lineage::RecordOrigin;
 use super::{Ownership, broken};
 use crate::engine;
 
+/// After this many keys, every sample of the engine shows the outage.
+const FAILED_KEYS: usize = 100;
+
 /// Counts by task, because a worker ignores the responses for a task that it has lost.
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
     has_two_servers: bool,
-    /// For each server, the calls that have failed since the last success of the process.
-    runs: BTreeMap<(Ownership, usize), Run>,
-    /// The records whose latest call has failed in an outage.
-    covered: BTreeSet<(Ownership, RecordOrigin)>,
-    /// Whether any worker has put an outage into a commit mark.
-    pub(crate) was_marked: bool,
+    /// For each server, the keys whose first calls have failed since it last responded to the process.
+    failed_keys: BTreeMap<(Ownership, usize), BTreeSet<Vec<u8>>>,
+    called: BTreeSet<RecordOrigin>,
+    /// The records whose latest failure is not their own.
+    covered: BTreeMap<(Ownership, RecordOrigin), Evidence>,
 }
 
-#[derive(Debug, Default)]
-struct Run {
-    calls: usize,
-    keys: BTreeSet<Vec<u8>>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Evidence {
+    Status,
+    OtherKeys,
 }
 
 impl Outages {
@@ -54,36 +57,47 @@ impl Outages {
         outcome: &Outcome,
     ) {
         self.covered.remove(&(holding, root));
-        let Outcome::Failed(failure) = outcome else {
-            return self
-                .runs
-                .retain(|((process, ..), to), _| (*process, *to) != (holding.0, server));
+        let status = match outcome {
+            Outcome::Done(_) => None,
+            Outcome::Failed(failure) => failure.cause.http_status(),
         };
-        if matches!(failure.cause.http_status(), Some(500 | 503)) {
-            let Run { calls, keys } = self.runs.entry((holding, server)).or_default();
-            if *calls >= 20 && keys.len() > 1 {
-                self.covered.insert((holding, root));
-            }
-            *calls += 1;
+        if !matches!(status, Some(429 | 500 | 503)) {
+            return self
+                .failed_keys
+                .retain(|((process, ..), to), _| (*process, *to) != (holding.0, server));
+        }
+        let keys = self.failed_keys.entry((holding, server)).or_default();
+        if status != Some(500) {
+            self.covered.insert((holding, root), Evidence::Status);
+        } else if keys.len() >= FAILED_KEYS {
+            self.covered.insert((holding, root), Evidence::OtherKeys);
+        }
+        if self.called.insert(root) {
             keys.extend(key.map(<[u8]>::to_vec));
         }
     }
 
+    /// `holds_records` tells whether later records of its key may wait for it.
     pub(super) fn check_exhausted(
         &self,
         holding: Ownership,
         root: RecordOrigin,
+        holds_records: impl FnOnce() -> bool,
         policy: &Policy,
     ) -> Result<(), Breach> {
-        // With the other settings, a response is not always one call that counts, or there are
-        // successes without one.
+        // With the other settings, the last response to an execution is not always the last failure.
         let applies = policy.limits.breaker.is_some()
             && !policy.schedule.delays.is_empty()
-            && policy.batch.is_none()
-            && policy.limits.flood.is_none()
             && policy.jobs.is_none()
             && !policy.verifies();
-        if applies && self.covered.contains(&(holding, root)) {
+        let is_covered = match self.covered.get(&(holding, root)) {
+            Some(Evidence::Status) => true,
+            Some(Evidence::OtherKeys) => {
+                policy.batch.is_none() && policy.limits.flood.is_none() && !holds_records()
+            }
+            None => false,
+        };
+        if applies && is_covered {
             let detail = format!("{root:?} is exhausted during an outage");
             return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
         }

@@ -4,10 +4,12 @@
 mod capacity;
 mod crash;
 mod handler;
+mod matrix;
 mod measurement;
 mod outage;
 mod partial_failure;
 mod protection;
+mod queueing;
 mod run;
 mod scenario;
 

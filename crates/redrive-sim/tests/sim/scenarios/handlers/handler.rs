@@ -1,5 +1,7 @@
 //! The handler of a scenario, and what it observes.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::time::Duration;
 
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
@@ -22,6 +24,17 @@ pub(crate) struct Handler {
     window: (u64, u64),
     crashed_at: Option<u64>,
     is_called: Vec<bool>,
+    /// When each slot is free.
+    slots: BinaryHeap<Reverse<u64>>,
+    pub(crate) work: Vec<Work>,
+}
+
+/// A call that a handler with slots has accepted.
+#[derive(Clone, Copy)]
+pub(crate) struct Work {
+    pub(crate) arrived_at: u64,
+    pub(crate) started_at: u64,
+    pub(crate) ended_at: u64,
 }
 
 impl Handler {
@@ -35,20 +48,27 @@ impl Handler {
             window: (0, 0),
             crashed_at: None,
             is_called: vec![false; scenario.records],
+            slots: match scenario.who {
+                Who::Slots(count) | Who::FallingSlots(count, _) => vec![Reverse(0); count].into(),
+                _ => BinaryHeap::new(),
+            },
+            work: Vec::new(),
         }
     }
 
     pub(crate) fn call(&mut self, records: &[usize], now: u64) -> Response {
         let scenario = self.scenario;
+        if !self.slots.is_empty() {
+            return self.enqueue(now);
+        }
         let latency = self.random.between(75, 125) * scenario.latency / 100;
         let has_own_quota = matches!(scenario.who, Who::CustomerQuota(..));
         let is_refused =
             (!has_own_quota || scenario.is_bad(records[0])) && self.refuses(now, latency);
         let fails = |record: &usize| {
             let is_first = !std::mem::replace(&mut self.is_called[*record], true);
-            let is_down = matches!(scenario.who, Who::RouteFor(seconds) if now < seconds * SECOND);
             scenario.is_bad(*record) && !has_own_quota
-                || is_down && scenario.is_routed(*record)
+                || scenario.is_down_for(*record, now)
                 || scenario.who == Who::FirstAttempts && is_first
         };
         let failed: Vec<bool> = records.iter().map(fails).collect();
@@ -59,6 +79,7 @@ impl Handler {
             && matches!(scenario.how, How::Status(_) | How::RetryAfter);
         let fails_whole = is_refused || !has_results && failed.contains(&true);
         let outcome = |has_failed: &bool| match fails_whole || *has_failed {
+            true if scenario.how == How::UntilNextWindow => until_next_window(scenario.who, now),
             true => failure(scenario.how),
             false => Outcome::Done(Vec::new()),
         };
@@ -71,6 +92,35 @@ impl Handler {
             takes: Duration::from_micros(takes),
             outcomes: failed.iter().map(outcome).collect(),
             scope,
+        }
+    }
+
+    /// Takes a lognormal time with a σ of 0.8, whose median is the scenario's latency.
+    fn enqueue(&mut self, now: u64) -> Response {
+        if let Who::FallingSlots(count, seconds) = self.scenario.who {
+            while now >= seconds * SECOND && self.slots.len() > count / 10 {
+                self.slots.pop();
+            }
+        }
+        let sum: u64 = (0..12).map(|_| self.random.between(0, 1_000)).sum();
+        let factor = ((sum as f64 / 1_000.0 - 6.0) * 0.8).exp();
+        let Reverse(free_at) = self.slots.pop().unwrap();
+        let started_at = now.max(free_at);
+        let ended_at = started_at + (self.scenario.latency as f64 * factor) as u64;
+        self.slots.push(Reverse(ended_at));
+        self.work.push(Work {
+            arrived_at: now,
+            started_at,
+            ended_at,
+        });
+        let outcome = match ended_at - now > self.timeout {
+            true => failure(How::Hang),
+            false => Outcome::Done(Vec::new()),
+        };
+        Response {
+            takes: Duration::from_micros((ended_at - now).min(self.timeout)),
+            outcomes: vec![outcome],
+            scope: OutcomeScope::Record,
         }
     }
 
@@ -122,6 +172,14 @@ impl Handler {
     }
 }
 
+fn until_next_window(who: Who, now: u64) -> Outcome {
+    let Who::WindowQuota(_, seconds) = who else {
+        unreachable!()
+    };
+    let left = Duration::from_secs(seconds - now / SECOND % seconds);
+    Outcome::Failed(Failure::new(Cause::status(429), "").with_retry_after(Some(left)))
+}
+
 fn failure(how: How) -> Outcome {
     Outcome::Failed(
         Failure::new(
@@ -130,7 +188,7 @@ fn failure(how: How) -> Outcome {
                 How::Hang => Cause::TimedOut,
                 How::Cut => Cause::Cut,
                 How::Status(status) => Cause::status(status),
-                How::RetryAfter | How::LongRetryAfter => Cause::status(429),
+                How::RetryAfter | How::LongRetryAfter | How::UntilNextWindow => Cause::status(429),
             },
             "",
         )

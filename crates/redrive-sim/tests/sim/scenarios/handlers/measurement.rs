@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::handler::Work;
 use super::scenario::Scenario;
 use crate::scenarios::SECOND;
 
@@ -16,6 +17,7 @@ pub(crate) struct Measurement {
     pub(crate) breaker_reports: usize,
     pub(crate) most_in_flight: usize,
     pub(crate) ended_at: u64,
+    pub(crate) work: Vec<Work>,
 }
 
 impl Measurement {
@@ -30,6 +32,7 @@ impl Measurement {
             breaker_reports: 0,
             most_in_flight: 0,
             ended_at: 0,
+            work: Vec::new(),
         }
     }
 

@@ -20,10 +20,7 @@ fn adds_at_most(seconds: f64) -> impl Fn(Scenario) -> (bool, String) {
             off.failed_calls(),
             off.good_dead_letters(),
         );
-        (
-            added <= seconds && dead == 0 && on.most_in_flight <= 64 * row.workers,
-            figures,
-        )
+        (added <= seconds && dead == 0, figures)
     }
 }
 

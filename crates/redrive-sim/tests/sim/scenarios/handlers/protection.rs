@@ -12,14 +12,7 @@ fn an_outage_gets_few_calls_and_processing_resumes_after_it() {
 }
 
 fn check_outages(part: Part) {
-    // A 500 shows that the handler is up.
-    let hows = QUICK_FAILURES.map(|how| {
-        if how == How::Status(500) {
-            How::Hang
-        } else {
-            how
-        }
-    });
+    let hows = [&QUICK_FAILURES[..], &[How::Hang]].concat();
     let rows = table(&[Who::Everyone(120)], &hows);
     // Each failure has six rows, so a step of seven rotates through them.
     check(part.of(rows, |index| index % 7 == 0), |row| {
@@ -98,7 +91,8 @@ fn check_quotas(part: Part) {
         let rejected = run.failed_calls();
         let accepted = run.successful_calls();
         (
-            rejected <= before && accepted * 100 >= row.records / 2 * 85,
+            // Before the first 429, the limit can now pass 64.
+            rejected <= before + 100 && accepted * 100 >= row.records / 2 * 85,
             format!(
                 "rejected {rejected} ({before} before), accepted {accepted} of {}",
                 row.records / 2

@@ -28,7 +28,11 @@ pub(crate) fn run(scenario: Scenario) -> Measurement {
 
 /// Runs until all records have ended, or for two hours.
 pub(crate) fn run_to_end(scenario: Scenario) -> Measurement {
-    measure(scenario, 7_200 * SECOND, |script| {
+    run_to_end_within(scenario, 7_200)
+}
+
+pub(crate) fn run_to_end_within(scenario: Scenario, seconds: u64) -> Measurement {
+    measure(scenario, seconds * SECOND, |script| {
         script.ended == scenario.records
     })
 }
@@ -75,7 +79,9 @@ fn measure(scenario: Scenario, until: u64, is_done: impl Fn(&Measured) -> bool) 
     check_end(&world);
     script.borrow_mut().measurement.ended_at = micros(world.now);
     drop(world);
-    Rc::into_inner(script).unwrap().into_inner().measurement
+    let mut script = Rc::into_inner(script).unwrap().into_inner();
+    script.measurement.work = script.handler.work;
+    script.measurement
 }
 
 struct Measured {

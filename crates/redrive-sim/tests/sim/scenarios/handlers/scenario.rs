@@ -25,6 +25,12 @@ pub(crate) enum Who {
     /// This many consecutive records after the warm-up, on every attempt.
     Burst(usize),
     FirstAttempts,
+    /// The first record of each key, on every attempt.
+    FirstOfEachKey,
+    /// This percentage of the keys, and at least one, for this many seconds after the warm-up.
+    KeysFor(u64, u64),
+    /// Four of five records, for this many seconds from the start.
+    MostRecordsFor(u64),
     /// The server of one route, which gets 60 % of the records.
     Route,
     /// The same, for this many seconds.
@@ -41,6 +47,11 @@ pub(crate) enum Who {
     CustomerQuota(u64, u64),
     /// One record crashes the handler, which cuts all calls and restarts after a second.
     Crash,
+    /// Nobody. The handler works on this many calls at once, and queues the others. Its latency has a
+    /// long tail.
+    Slots(usize),
+    /// The same, with a tenth of the slots after this many seconds.
+    FallingSlots(usize, u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,11 +64,15 @@ pub(crate) enum How {
     RetryAfter,
     /// 429 with `Retry-After: 60`.
     LongRetryAfter,
+    /// 429 with a `Retry-After` that names the end of the window of [`Who::WindowQuota`].
+    UntilNextWindow,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
     PerSecond(u64),
+    /// The warm-up at once, and then a record every so many seconds.
+    Every(u64),
     /// All records exist when the worker starts.
     Backlog,
 }
@@ -105,6 +120,7 @@ impl Scenario {
             traffic,
             calls: Calls::Single,
             records: match traffic {
+                Traffic::Every(_) => WARM_UP + 24,
                 Traffic::PerSecond(..10) => 420,
                 Traffic::PerSecond(_) | Traffic::Backlog => 4_000,
             },
@@ -156,6 +172,7 @@ impl Scenario {
     pub(crate) const fn produced_at(&self, record: usize) -> u64 {
         match self.traffic {
             Traffic::PerSecond(rate) => record as u64 * SECOND / rate,
+            Traffic::Every(seconds) => record.saturating_sub(WARM_UP - 1) as u64 * seconds * SECOND,
             Traffic::Backlog => 0,
         }
     }
@@ -167,7 +184,7 @@ impl Scenario {
     /// Whether the record is one of those that fail. All others are good records.
     pub(crate) fn is_bad(&self, record: usize) -> bool {
         let first = match self.traffic {
-            Traffic::PerSecond(_) => WARM_UP,
+            Traffic::PerSecond(_) | Traffic::Every(_) => WARM_UP,
             Traffic::Backlog => 0,
         };
         record >= first
@@ -178,9 +195,33 @@ impl Scenario {
                 Who::Runs(length) => record % 100 >= 100 - length,
                 Who::Route => self.is_routed(record),
                 Who::Burst(length) => record < first + length,
+                Who::FirstOfEachKey => record < first + self.keys,
                 Who::Crash => record == self.records / 2,
                 _ => false,
             }
+    }
+
+    /// Whether a good record fails if it is called at this time.
+    pub(crate) fn is_down_for(&self, record: usize, now: u64) -> bool {
+        match self.who {
+            Who::RouteFor(seconds) => now < seconds * SECOND && self.is_routed(record),
+            Who::MostRecordsFor(seconds) => now < seconds * SECOND && self.percent_of(record) < 80,
+            Who::KeysFor(_, seconds) => {
+                let start = self.outage_start();
+                (start..start + seconds * SECOND).contains(&now) && self.is_affected(record)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the record's key fails under [`Who::KeysFor`]. The first record after the warm-up does.
+    pub(crate) fn is_affected(&self, record: usize) -> bool {
+        let Who::KeysFor(percent, _) = self.who else {
+            return false;
+        };
+        // A step of 37 mixes the keys that fail with the others.
+        let rank = (record + self.keys - WARM_UP % self.keys) * 37 % self.keys;
+        rank as u64 * 100 < (self.keys as u64 * percent).saturating_sub(50).max(1)
     }
 
     /// Whether the record goes to the server that fails under [`Who::Route`].
@@ -189,7 +230,11 @@ impl Scenario {
     }
 
     fn percentile(&self, record: usize) -> u64 {
-        mix(self.key(record) as u64 ^ mix(self.seed)) % 100
+        self.percent_of(self.key(record))
+    }
+
+    fn percent_of(&self, number: usize) -> u64 {
+        mix(number as u64 ^ mix(self.seed)) % 100
     }
 
     /// When the outage of [`Who::Everyone`] starts. A backlog is in full flow by then.

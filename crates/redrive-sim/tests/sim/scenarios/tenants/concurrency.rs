@@ -35,7 +35,7 @@ fn a_tenant_uses_its_concurrency_and_never_exceeds_it() {
     let keys = "concurrency = 3\noverrides.t1.concurrency = 5\noverrides.t2.concurrency = 'off'";
     let history = run(&plan(records(all), keys));
     let most = [0, 1, 2].map(|tenant| most_in_flight(&history, tenant, 0..25));
-    assert!(matches!(most, [3, 5, 30..=64]), "{most:?}");
+    assert!(matches!(most, [3, 5, (30..)]), "{most:?}");
     let ended = history
         .records
         .iter()

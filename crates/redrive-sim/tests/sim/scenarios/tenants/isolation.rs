@@ -212,8 +212,9 @@ fn a_new_record_passes_its_tenants_retry_while_only_retries_keep_the_breaker_ope
 }
 
 #[test]
-fn without_the_table_a_tenant_that_hangs_delays_the_others() {
+fn without_the_table_a_tenant_that_hangs_can_take_the_whole_ceiling() {
     let plan = Plan {
+        settings: "handler.http.concurrency = 64".to_owned(),
         tenants: None,
         ..Plan::new(records(traffic()), first_tenant(Response::Hang))
     };
@@ -230,9 +231,9 @@ fn a_burst_is_read_past_and_keeps_most_slots_busy() {
     assert!(found <= 2 * usual, "{found} µs, usually {usual}");
     let history = run(&plan);
     assert!(
-        rate(&history, 0, 8..14) * 0.2 >= 48.0,
+        rate(&history, 0, 3..8) * 0.2 >= 48.0,
         "{}",
-        rate(&history, 0, 8..14)
+        rate(&history, 0, 3..8)
     );
     assert!(history.records.iter().all(|seen| seen.calls <= 1));
 }
