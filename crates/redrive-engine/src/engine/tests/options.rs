@@ -278,7 +278,8 @@ fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
     assert_eq!(deployment.run(1_000).len(), 80);
     deployment.answers(status(503));
     deployment.run(10_000);
-    let stats = deployment.worker.engine.stats(deployment.worker.now);
+    let now = deployment.worker.now();
+    let stats = deployment.worker.engine.stats(now);
     assert_eq!(stats.gauges.concurrency_limit, Some(1));
 }
 
