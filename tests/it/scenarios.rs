@@ -87,7 +87,7 @@ fn scripted(keys: &str, steps: &[&str]) -> Run {
 #[test]
 fn a_record_follows_its_schedule_to_a_dead_letter_and_is_recovered_by_a_replay() {
     let steps = [
-        "{ handler = { status = 503 } }",
+        "{ handler = { status = 500 } }",
         SEND,
         "{ expect = { calls = 1, waiting = 1, outputs = [] } }",
         "{ wait = '25h' }",

@@ -167,7 +167,7 @@ fn a_failure_is_routed_by_class_rule_and_attempt_after_one_call() {
         ("500", "1", "transient", 2, "tier", "retry.5s"),
         ("500", "2", "transient", 2, "tier", "retry.1m"),
         ("500", "3", "transient", 2, "reason", "exhausted"),
-        ("429", "1", "throttled", 0, "tier", "retry.1m"),
+        ("429", "1", "throttled", 0, "tier", "retry.5s"),
         ("409", "1", "transient", 2, "tier", "retry.1m"),
         ("422", "1", "permanent", 0, "reason", "http-422"),
     ];

@@ -169,14 +169,17 @@ pub fn schedule_length(policy: &Policy, failure: &Classified) -> Duration {
     delays().fold(repeated, Duration::saturating_add)
 }
 
+/// The tiers that the matching rule sets, if it does.
+pub fn own_tiers<'a>(policy: &'a Policy, failure: &Classified) -> Option<&'a [TierIndex]> {
+    policy.failure.rules.get(failure.rule?)?.tiers.as_deref()
+}
+
 /// The tiers that the matching rule allows.
 fn tiers_for<'a>(
     policy: &'a Policy,
     failure: &Classified,
 ) -> impl Iterator<Item = (TierIndex, Duration)> + 'a {
-    let own = failure
-        .rule
-        .and_then(|rule| policy.failure.rules.get(rule)?.tiers.as_ref());
+    let own = own_tiers(policy, failure);
     policy
         .schedule
         .tiers()
@@ -214,7 +217,7 @@ fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(Tie
     let Some(asked) = asked.filter(|asked| *asked > delay) else {
         return scheduled;
     };
-    // It hops for the rest of the time.
+    // The record hops for the rest of the time.
     let fitting = tiers().take_while(|(_, delay)| *delay <= asked).last();
     fitting.map(|(tier, _)| (tier, asked))
 }

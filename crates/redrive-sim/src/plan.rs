@@ -457,6 +457,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             random.millis(500, 5_000)
         },
         concurrency: None,
+        adaptive_window: false,
         failure: Default::default(),
         limits: Default::default(),
         due: None,

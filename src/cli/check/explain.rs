@@ -336,7 +336,7 @@ impl FailurePath {
                 Step::DeadLetter(reason) => format!("dead letter ({reason})"),
             };
             if self.repeats && number == last {
-                lines.add("…", "retried until the handler accepts a connection");
+                lines.add("…", "retried until the handler recovers");
             }
             if number < MAX_ATTEMPTS_SHOWN || number == last {
                 lines.add(&label, format!("at {} → {then}", format_all_units(*at)));

@@ -89,7 +89,7 @@ app shop, brokers a:9092 b:9092, probes and metrics at 0.0.0.0:9400
 
 pipeline payments
   group        shop.payments, starts at latest
-  handler      POST http://localhost/payments?***, timeout 2s, 64 at a time at most (adaptive)
+  handler      POST http://localhost/payments?***, timeout 2s, 10000 at a time at most (adaptive)
   source       payments
   retry.5s     shop.payments.retry.5s, kept 7d 5s, longer if unfinished
   retry.1m     shop.payments.retry.1m, kept 7d 1m, longer if unfinished

@@ -265,7 +265,7 @@ fn the_limits_have_the_keys_and_defaults_of_http() {
         let seconds = [policy.handler_timeout, policy.flow.drain].map(|time| time.as_secs());
         (seconds, policy.concurrency, policy.adaptive_concurrency)
     };
-    assert_eq!(limits(""), ([30, 35], Some(64), true));
+    assert_eq!(limits(""), ([30, 35], Some(10_000), true));
     let keys = "handler.rust.timeout = '2m'\nhandler.rust.concurrency = 3\nhandler.rust.adaptive-concurrency = false";
     assert_eq!(limits(keys), ([120, 125], Some(3), false));
 }

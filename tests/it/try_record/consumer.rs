@@ -13,7 +13,7 @@ fn report(flags: &str) -> Value {
 
 #[test]
 fn a_failure_waits_in_a_tier_and_then_returns() {
-    let first = report("--header redrive-retry-after=30 --header redrive-failure-reason=busy");
+    let first = report("--header redrive-retry-after=60 --header redrive-failure-reason=busy");
     assert_eq!(first["failure"]["reason"], "busy");
     assert_eq!(first["next"]["tier"], "retry.1m");
     let second = report("--attempt 2");

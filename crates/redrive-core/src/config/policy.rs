@@ -167,7 +167,7 @@ impl Default for Policy {
                 twins: DuplicateInstances::Fences,
             },
             adaptive_concurrency: false,
-            adaptive_window: false,
+            adaptive_window: true,
             breaker_counts: BreakerCounts::default(),
             default_id: DefaultId::Unique {
                 scope: String::new(),

@@ -87,7 +87,7 @@ fn throttled_is_never_repeated_in_place() {
 }
 
 #[test]
-fn retry_after_takes_the_first_tier_that_waits_long_enough() {
+fn retry_after_takes_the_longest_tier_that_ends_in_time() {
     let policy = policy(&[5, 60, 600]);
     let step = |asked| {
         after_attempt(
@@ -100,7 +100,8 @@ fn retry_after_takes_the_first_tier_that_waits_long_enough() {
     };
     assert_eq!(step(secs(0)), tier(0, secs(5)));
     assert_eq!(step(secs(5)), tier(0, secs(5)));
-    assert_eq!(step(secs(6)), tier(1, secs(60)));
+    assert_eq!(step(secs(6)), tier(0, secs(6)));
+    assert_eq!(step(secs(61)), tier(1, secs(61)));
     assert_eq!(
         step(secs(601)),
         tier(2, secs(601)),
@@ -114,7 +115,7 @@ fn retry_after_never_shortens_the_scheduled_wait() {
     for (attempt, asked, expected) in [
         (2, 0, tier(1, secs(5))),
         (2, 1, tier(1, secs(5))),
-        (2, 6, tier(2, secs(15))),
+        (2, 6, tier(1, secs(6))),
         (3, 1, tier(2, secs(15))),
         (3, 16, tier(2, secs(16))),
     ] {

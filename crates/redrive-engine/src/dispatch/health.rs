@@ -93,6 +93,8 @@ pub(super) struct Progress {
     /// The sum of the delays.
     pub(super) schedule: Duration,
     pub(super) is_last_attempt: bool,
+    /// Whether a failure rule sets the tiers. It then decides when the record ends, whatever the status.
+    pub(super) is_own_schedule: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -191,12 +193,17 @@ impl Health {
         }
         let since = failing_since(record, now);
         let is_overdue = now.wall.since(since) >= progress.schedule;
-        let may_guess = record.symptom == Symptom::Error;
+        let symptom = if progress.is_own_schedule {
+            Symptom::Error
+        } else {
+            record.symptom
+        };
+        let may_guess = symptom == Symptom::Error;
         if may_guess && is_overdue && self.guesses.is_confirmed_for(since, now.wall) {
             return Blame::Guess;
         }
         let is_spared = self.spares_attempts();
-        let may_be_own = !is_spared && record.symptom != Symptom::Overloaded;
+        let may_be_own = !is_spared && symptom != Symptom::Overloaded;
         if may_be_own && !self.is_in_doubt(record, since) && self.others_succeed(record, since) {
             return Blame::Record;
         }
@@ -298,6 +305,7 @@ impl Health {
         let Progress {
             schedule,
             is_last_attempt,
+            ..
         } = progress;
         let since = failing_since(record, now);
         let failed = || {

@@ -398,6 +398,7 @@ impl OutcomeHandler<'_> {
         let progress = Progress {
             schedule: cx.policy.schedule.delays.iter().sum(),
             is_last_attempt: true,
+            is_own_schedule: false,
         };
         let blame = self.blame(pending, progress, cx.now);
         if blame == Blame::Guess {
@@ -525,6 +526,7 @@ impl OutcomeHandler<'_> {
         let progress = Progress {
             schedule: retry::schedule_length(cx.policy, failure),
             is_last_attempt: next == exhausted,
+            is_own_schedule: retry::own_tiers(cx.policy, failure).is_some(),
         };
         let blame = if pending.symptom.is_failure() && !progress.schedule.is_zero() {
             self.blame(pending, progress, cx.now)
@@ -562,12 +564,14 @@ impl OutcomeHandler<'_> {
                 };
             }
         }
+        // The retry schedule may have been shortened.
+        let repeated = life.attempt.min(cx.policy.schedule.most_attempts() - 1);
         let is_repeated = next == exhausted && matches!(blame, Blame::Handler | Blame::Unproven);
         if blame == Blame::Guess && matches!(next, Step::Tier { .. }) {
             next = exhausted;
         } else if is_repeated {
             // It repeats the last step of its schedule, which a rule may have shortened.
-            let earlier = (1..=life.attempt.min(cx.policy.schedule.most_attempts())).rev();
+            let earlier = (1..=repeated).rev();
             next = earlier
                 .map(after)
                 .find(|step| *step != exhausted)
@@ -575,7 +579,7 @@ impl OutcomeHandler<'_> {
         }
         AttemptEnd {
             attempts_used: match next {
-                Step::Tier { .. } if is_repeated => life.attempt,
+                Step::Tier { .. } if is_repeated => repeated,
                 Step::Tier { .. } | Step::DeadLetter(_) => attempt,
             },
             next,

@@ -91,7 +91,7 @@ fn omitted_keys_have_the_documented_defaults() {
         (pipeline.topics.replication, pipeline.topics.min_isr),
         (None, None)
     );
-    assert_eq!(http(&pipeline).concurrency, 64);
+    assert_eq!(http(&pipeline).concurrency, 10_000);
     assert_eq!(
         (&policy.order, policy.order.stale_output()),
         (&OrderPolicy::default(), None)

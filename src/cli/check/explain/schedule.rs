@@ -8,6 +8,7 @@ use anyhow::Result;
 use super::question::{ExplainQuery, ExplainedCall};
 use crate::Delivery;
 use crate::driver::attempt::{self, Fate, FixedResults, UnreadRecord};
+use redrive_core::config::limits::BreakerRule;
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::classify::Classified;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
@@ -101,7 +102,8 @@ impl FailurePath {
             };
             let times = count_while(|times| {
                 let (attempt, at) = after(times);
-                Ok(scenario.run(attempt, at)?.1 == step)
+                let (fate, next) = scenario.run(attempt, at)?;
+                Ok(next == step && counts == (fate.state.attempt == attempt))
             })?;
             // Of the steps that use no attempt, only the first is shown.
             let shown = if counts {
@@ -179,6 +181,7 @@ fn isolated(mut policy: Policy, reason: Option<&Reason>) -> Policy {
         .breaker
         .take_if(|_| reason == Some(&Reason::Cut));
     if let Some(breaker) = &mut policy.limits.breaker {
+        breaker.rule = BreakerRule::Thresholds;
         breaker.min = u32::MAX;
     }
     // The record arrives through this tier, because only a tier's records have a retry state.

@@ -25,9 +25,9 @@ pipeline payments
   class        throttled, reason http-429
   rule         1 (line 5): status 429 or 503 → throttled, tiers 1m 10m
   in place     not repeated
-  attempt 1    at 0ms → retry.10m, waits 10m
-  attempt 2    at 10m → retry.10m, waits 10m
-  attempt 3    at 20m → dead letter (exhausted)
+  attempt 1    at 0ms → retry.1m, waits 1m 30s
+  attempt 2    at 1m 30s → retry.10m, waits 10m
+  attempt 3    at 11m 30s → dead letter (exhausted)
 "
     );
 }
@@ -157,10 +157,10 @@ fn parts_that_describe_no_call_are_refused() {
 
 #[test]
 fn a_record_that_is_too_old_for_its_next_attempt_expires() {
-    let topology = RULED.replace("3d", "15m");
+    let topology = RULED.replace("3d", "10m");
     let printed = explained(&topology, "status=429 retry-after=90", OutputFormat::Text);
     assert!(
-        printed.ends_with("no attempt   at 20m → dead letter (expired)\n"),
+        printed.ends_with("no attempt   at 11m 30s → dead letter (expired)\n"),
         "{printed}"
     );
 }
@@ -174,13 +174,26 @@ fn with_a_circuit_breaker_a_failed_connection_is_retried_until_the_deadline() {
         OutputFormat::Text,
     );
     let expected = "  no attempt   at 0ms → retry.5s, waits 5s
-  …            retried until the handler accepts a connection
+  …            retried until the handler recovers
   no attempt   at 59m 30s → dead letter (deadline)
 ";
     assert!(text.ends_with(expected), "{text}");
     let without_breaker = format!("{topology}[defaults.limits]\nbreaker = 'off'");
     let text = explained(&without_breaker, "sent=false", OutputFormat::Text);
     assert!(text.ends_with("dead letter (exhausted)\n"), "{text}");
+}
+
+#[test]
+fn a_503_repeats_the_last_tier_until_the_deadline() {
+    let topology = include_str!("../../../../topology/minimal.toml");
+    let topology = format!("{topology}deadline = '1h'");
+    let text = explained(&topology, "status=503", OutputFormat::Text);
+    let expected = "  attempt 3    at 1m 5s → retry.10m, waits 10m
+  no attempt   at 11m 5s → retry.10m, waits 10m
+  …            retried until the handler recovers
+  attempt 4    at 51m 5s → dead letter (deadline)
+";
+    assert!(text.ends_with(expected), "{text}");
 }
 
 #[test]

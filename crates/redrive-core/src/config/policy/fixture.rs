@@ -38,6 +38,7 @@ pub fn policy(tiers: &[u64]) -> Policy {
         deadline: Duration::from_secs(24 * 60 * 60),
         handler_timeout: Duration::ZERO,
         concurrency: None,
+        adaptive_window: false,
         failure: Default::default(),
         due: None,
         flow: Flow {

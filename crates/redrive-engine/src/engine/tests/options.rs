@@ -274,8 +274,8 @@ fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
     deployment.takes = 100;
     deployment.send(600);
     assert_eq!(deployment.run(99).len(), 2);
-    deployment.run(300);
-    assert_eq!(deployment.run(1_000).len(), 80);
+    deployment.run(500);
+    assert_eq!(deployment.run(400).len(), 32);
     deployment.answers(status(503));
     deployment.run(10_000);
     let now = deployment.worker.now();

@@ -196,7 +196,7 @@ fn the_first_matching_rule_sets_class_reason_and_retry_schedule() {
         (wait_for(90_000), vec![0, 90_000, 180_000], "exhausted"),
         (status(500), vec![0], "exhausted"),
         (
-            status(503),
+            status(507),
             vec![0, 5_000, 65_000, 665_000, 1_265_000],
             "exhausted",
         ),
@@ -257,8 +257,14 @@ fn a_tier_is_used_only_if_wait_and_timeout_end_by_the_deadline() {
         (6_999, 0, status(500), vec![0], "deadline"),
         (8_500, 1_500, status(500), vec![0, 6_500], "exhausted"),
         (8_500, 1_501, status(500), vec![0], "deadline"),
-        (22_000, 0, wait_for(20_000), vec![0, 20_000], "exhausted"),
-        (22_000, 0, wait_for(20_001), vec![0, 5_000], "exhausted"),
+        (22_000, 0, wait_for(20_000), vec![0, 20_000], "deadline"),
+        (
+            22_000,
+            0,
+            wait_for(20_001),
+            vec![0, 5_000, 10_000, 15_000, 20_000],
+            "deadline",
+        ),
     ] {
         let deadline = Duration::from_millis(deadline);
         let handler_timeout = Duration::from_secs(2);
@@ -356,7 +362,22 @@ fn a_shortened_deadline_does_not_turn_waiting_records_into_poison() {
     deployment.run(1_000);
     deployment.policy.deadline = Duration::from_secs(7_200);
     deployment.restart();
+    deployment.answers(done());
     assert_eq!(deployment.run(4 * DAY).len(), 1);
+}
+
+#[test]
+fn a_record_that_gets_503_repeats_the_last_tier_of_a_shortened_schedule() {
+    let mut policy = once(policy(&[5]));
+    policy.schedule.last_tier_repeats = 4;
+    let mut deployment = Deployment::new(policy, 1);
+    deployment.answers(status(503));
+    deployment.send(1);
+    deployment.run(16_000);
+    deployment.policy.schedule.last_tier_repeats = 1;
+    deployment.restart();
+    assert_eq!(deployment.run(10_000).len(), 2);
+    assert!(deployment.to(Target::DeadLetter).is_empty());
 }
 
 #[test]

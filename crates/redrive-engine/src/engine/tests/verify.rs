@@ -59,7 +59,7 @@ fn every_verify_result_has_its_next_step() {
         (2, vec![silent(); 9], "x1 ?1 ?1 ?2 ?2", "exhausted"),
     ] {
         let mut deployment = verifying(executions);
-        deployment.answers(status(504));
+        deployment.answers(status(408));
         deployment.findings = findings.into();
         deployment.send(1);
         assert_eq!(call_trace(&deployment.run(60_000)), calls);
@@ -81,7 +81,7 @@ fn every_verify_result_has_its_next_step() {
 #[test]
 fn a_failure_without_a_side_effect_is_not_verified() {
     let mut deployment = verifying(2);
-    deployment.answers(status(503));
+    deployment.answers(status(500));
     deployment.send(1);
     assert_eq!(call_trace(&deployment.run(60_000)), "x1 x1 x2 x2");
 }
