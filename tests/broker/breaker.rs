@@ -64,7 +64,7 @@ fn an_outage_with_500s_shows_in_the_status_and_lasts_through_a_restart() {
     let await_outage = || {
         eventually("the status shows the outage", || {
             let (_, status, _) = redrive(&test.text, &["status"]);
-            status.contains("records keep their attempts until calls succeed")
+            status.contains("BREAKER_OPEN")
         });
     };
     let first = test.run(0);
@@ -72,8 +72,8 @@ fn an_outage_with_500s_shows_in_the_status_and_lasts_through_a_restart() {
     assert_eq!(first.end().code(), Some(0));
     let calls = test.handler().starts().len();
     let _second = test.run(0);
-    eventually("every record has failed again", || {
-        test.handler().starts().len() >= calls + 200
+    eventually("probes have failed again", || {
+        test.handler().starts().len() >= calls + 10
     });
     await_outage();
     IS_UP.store(true, Ordering::Relaxed);

@@ -50,7 +50,7 @@ fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
             reason: "http-404",
             detail: "no route",
             next: "redrive pending ls",
-            is_outage: false,
+            is_outage: true,
         },
         Incident {
             url: &closed,
@@ -147,7 +147,8 @@ fn is_visible(
     }
     for text in [first[0], &status, &strict.1] {
         assert!(text.contains(reason) && text.contains(url), "{text}");
-        assert_eq!(text.contains(detail), is_outage, "{text}");
+        // A handler's own message may quote the record.
+        assert_eq!(text.contains(detail), reason == "connect", "{text}");
     }
     for text in [&log, &status, &strict.1] {
         assert!(

@@ -90,7 +90,7 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
     assert_eq!(attribute(&done.attributes, "redrive.lane"), "retry.100ms");
     assert_eq!(
         [&failed, &done].map(|span| attribute(&span.attributes, "error.type")),
-        ["http-503", ""]
+        ["http-500", ""]
     );
     assert!(handler_received(&handler, &failed) && handler_received(&handler, &done));
     assert_eq!(
@@ -130,7 +130,7 @@ fn reply(seen: &RecordedRequest) -> Reply {
     match (seen.header("redrive-attempt"), seen.header("x-process")) {
         (Some("2"), Some("first")) => Reply::SendAndHang(Vec::new()),
         (Some("2"), _) if seen.body == b"secret-good" => answer(200, &[], b"secret receipt"),
-        _ => answer(503, &["content-type: text/plain"], b"secret explanation"),
+        _ => answer(500, &["content-type: text/plain"], b"secret explanation"),
     }
 }
 

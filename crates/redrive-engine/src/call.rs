@@ -29,7 +29,7 @@ pub(crate) struct DestinationTicket {
 pub(crate) enum Symptom {
     #[default]
     Success,
-    /// The handler has rejected the record permanently.
+    /// The failure is certainly the record's own, as a permanent one is.
     Rejected,
     /// A failure such as 500 or a timeout, which a bad record causes as well as an outage.
     Error,

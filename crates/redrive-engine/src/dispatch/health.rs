@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::Cause;
 use redrive_core::record::class::Class;
 use redrive_core::record::headers::input;
@@ -139,30 +140,25 @@ impl Health {
             return;
         }
         self.guesses.record(key, record, since, now.wall);
-        let at = if is_first || symptom.is_failure() {
-            since
-        } else {
-            now.wall
-        };
-        let result = KeyResult { key, symptom, at };
         let started_at = *self
             .started_at
             .get_or_insert(if is_first { since } else { now.wall });
-        let is_drawn = if is_first || !symptom.is_failure() {
-            // A plain stride could follow a pattern of the records.
-            let draw = record.call.number.wrapping_mul(0x9E37_79B9) >> 16;
-            draw.is_multiple_of(in_flight / DRAWN_IN_FLIGHT + 1)
-        } else {
-            // A new owner may have nothing but retries.
-            since < started_at && self.results.iter().all(|other| other.key != key)
-        };
-        if is_drawn {
+        // A plain stride could follow a pattern of the records.
+        let draw = record.call.number.wrapping_mul(0x9E37_79B9) >> 16;
+        let is_drawn = draw.is_multiple_of(in_flight / DRAWN_IN_FLIGHT + 1);
+        let is_recovery = !is_first && !symptom.is_failure();
+        let at = if is_recovery { now.wall } else { since };
+        let result = KeyResult { key, symptom, at };
+        // A failed retry counts only for a new owner, which may have nothing else.
+        let is_inherited = || since < started_at && self.results.iter().all(|of| of.key != key);
+        if (is_first || is_recovery) && is_drawn || !is_recovery && is_inherited() {
             self.insert(result);
         }
-        if !symptom.is_failure() && self.responded.is_none_or(|other| other.at <= at) {
-            self.responded = Some(result);
-        }
         if !symptom.is_failure() {
+            self.responded = self
+                .responded
+                .filter(|newer| newer.at > at)
+                .or(Some(result));
             return self.on_response(record, since, now);
         }
         let refusals = &mut self.refusals;
@@ -347,9 +343,12 @@ impl Key {
     }
 }
 
-pub(super) fn symptom_of(class: Class, cause: &Cause) -> Symptom {
+pub(super) fn symptom_of(class: Class, cause: &Cause, policy: &Policy) -> Symptom {
+    // A built-in handler has no dependency, and fails only for the records that its rules name.
+    let is_injected = policy.concurrency.is_none() && matches!(cause, Cause::Named { .. });
     match (class, cause.http_status()) {
         (Class::Permanent | Class::Poison, _) => Symptom::Rejected,
+        (Class::Transient, _) if is_injected => Symptom::Rejected,
         (Class::Throttled, _) | (_, Some(429 | 503)) => Symptom::Overloaded,
         (_, Some(401 | 502 | 504)) => Symptom::Unavailable,
         _ if *cause == Cause::NotSent => Symptom::Unavailable,

@@ -137,7 +137,7 @@ impl OutcomeHandler<'_> {
         failure: &Failure,
         cx: &Context<'_>,
     ) {
-        pending.symptom = symptom_of(class, &failure.cause);
+        pending.symptom = symptom_of(class, &failure.cause, cx.policy);
         let signal = self.breaker(pending).signal_of(class, &failure.cause);
         let wait = retry::plausible_wait(cx.policy, failure.retry_after);
         pending.retry_at = wait.map(|wait| cx.now.mono.plus(wait));

@@ -35,11 +35,23 @@ const SLACK: Duration = Duration::from_millis(8);
 /// Each further round on time grows the limit by this much more, until it doubles.
 const STEP: f64 = 0.125;
 
+/// The least growth. It takes a small limit three rounds on time to gain a call.
+const MIN_GROWTH: f64 = 0.34;
+
+/// A median within this multiple of the fastest call shows that no call has queued behind another.
+const UNQUEUED: f64 = 1.75;
+
+/// A single late round may be a pause of the worker or the handler. It cuts the limit only to this
+/// fraction, unless the latency is above the part of the timeout that the second gives.
+const FIRST_CUT: f64 = 0.75;
+const HARMLESS_LATENCY: u32 = 32;
+
 /// Averages rest on about this many calls.
 const SAMPLE: usize = 32;
 
-/// After this many rounds at a much lower limit, a latency that has not fallen is the handler's own.
+/// After this many rounds at this fraction of a limit, a latency that has not fallen is the handler's own.
 const FUTILE_ROUNDS: usize = 3;
+const FUTILE_CUT: f64 = 0.6;
 
 /// A lull lasts for this many latencies, or at least for this time.
 const LULL_LATENCIES: u32 = 2;
@@ -271,7 +283,7 @@ impl Capacity {
 
     fn grow(&mut self, latency: Duration, now: Monotonic) {
         let step = match self.phase {
-            // That takes a slow handler to its capacity in a few rounds.
+            // Tripling takes a slow handler to its capacity in a few rounds.
             Phase::Starting if self.limit() * 3 <= USUAL_CONCURRENCY => 2.0,
             Phase::Starting => 1.0,
             Phase::Growing(step) => step.min(self.target().div_duration_f64(latency) - 1.0),
@@ -279,11 +291,10 @@ impl Capacity {
         };
         // Up to this limit, no call times out even if all further ones queue.
         let mut safe = self.limit.floor() * (self.timeout / 2).div_duration_f64(latency);
-        if latency <= self.fastest.mul_f64(1.75) && self.cautious_until <= now {
-            // No call has queued so far.
+        if latency <= self.fastest.mul_f64(UNQUEUED) && self.cautious_until <= now {
             safe = safe.max(self.limit * 1.5).max(2.0);
         }
-        let wanted = self.limit + (self.limit * step).max(0.34);
+        let wanted = self.limit + (self.limit * step).max(MIN_GROWTH);
         self.limit = wanted.min(safe).max(self.limit);
         if self.phase != Phase::Starting {
             self.phase = Phase::Growing((step.max(0.0) + STEP).min(1.0));
@@ -295,8 +306,8 @@ impl Capacity {
 
     fn shrink(&mut self, round: Measurement) {
         self.bound = Bound::Capacity;
-        let now = round.median;
-        let mut gradient = self.target().div_duration_f64(now);
+        let median = round.median;
+        let mut gradient = self.target().div_duration_f64(median);
         let is_near = |other: Duration| round.low * 3 < other * 4 && other * 3 < round.high * 4;
         match &mut self.phase {
             Phase::Holding(latency) if is_near(*latency) => return,
@@ -304,7 +315,7 @@ impl Capacity {
                 from,
                 latency,
                 futile,
-            } if is_near(*latency) && self.limit <= *from * 0.6 => {
+            } if is_near(*latency) && self.limit <= *from * FUTILE_CUT => {
                 *futile += 1;
                 if *futile == FUTILE_ROUNDS {
                     self.limit = *from;
@@ -314,20 +325,22 @@ impl Capacity {
             }
             Phase::Shrinking { latency, .. } if is_near(*latency) => {}
             Phase::Starting | Phase::Growing(_) | Phase::Holding(_) | Phase::Shrinking { .. } => {
-                // One late round may be a pause of the worker or the handler.
-                if matches!(self.phase, Phase::Growing(_)) && now < self.timeout / 32 {
-                    gradient = gradient.max(0.75);
+                if matches!(self.phase, Phase::Growing(_))
+                    && median < self.timeout / HARMLESS_LATENCY
+                {
+                    gradient = gradient.max(FIRST_CUT);
                 }
                 self.phase = Phase::Shrinking {
                     from: self.limit,
-                    latency: now,
+                    latency: median,
                     futile: 0,
                 };
             }
         }
-        if gradient < 0.7 {
+        if gradient < FIRST_CUT {
+            // The handler has changed, or another worker has misjudged it.
             self.latency = Average {
-                value: now,
+                value: median,
                 calls: 0,
             };
             self.is_settled = false;

@@ -254,7 +254,6 @@ fn one_lookup_and_one_transaction_serve_the_requests_for_consecutive_records() {
 fn queued_expedite_requests_share_transactions() {
     let mut policy = once(policy(&[60]));
     policy.flow.window = 100;
-    policy.limits.breaker = None;
     let mut deployment = Deployment::new(policy, 1);
     deployment.answers(fails(Class::Transient));
     deployment.send(400);
