@@ -77,11 +77,13 @@ impl Outages {
         }
     }
 
-    /// `holds_records` tells whether later records of its key may wait for it.
+    /// A failure rule with its own tiers ends a record whatever the status. `holds_records` tells whether later
+    /// records of its key may wait for it.
     pub(super) fn check_exhausted(
         &self,
         holding: Ownership,
         root: RecordOrigin,
+        has_own_tiers: bool,
         holds_records: impl FnOnce() -> bool,
         policy: &Policy,
     ) -> Result<(), Breach> {
@@ -91,7 +93,7 @@ impl Outages {
             && policy.jobs.is_none()
             && !policy.verifies();
         let is_covered = match self.covered.get(&(holding, root)) {
-            Some(Evidence::Status) => true,
+            Some(Evidence::Status) => !has_own_tiers,
             Some(Evidence::OtherKeys) => {
                 policy.batch.is_none() && policy.limits.flood.is_none() && !holds_records()
             }
