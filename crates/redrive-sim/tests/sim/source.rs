@@ -248,16 +248,15 @@ pub(crate) fn answer(
         .map_or(0, |replay| replay.count);
     let nature = temper(plan.seed, source, 2 + 16 * u64::from(replays));
     let bad_tries = (nature >> 32) as u32 % 5 + 1;
+    // A failure that speaks of the handler may use no attempt, so it must also end with time.
+    let is_late = now > Duration::from_secs(1_000);
     let outcome = match nature % 100 {
         0..=54 => done(plan, source, delivery),
         55..=74 if tries <= bad_tries => failed(transient, None),
         75..=82 => failed(transient, None),
-        // A failed connection may use no attempt, so it must also end with time.
-        83..=87 if tries >= bad_tries || now > Duration::from_secs(1_000) => {
-            failed(Cause::status(422), None)
-        }
+        83..=87 if tries >= bad_tries || is_late => failed(Cause::status(422), None),
         83..=87 => failed(Cause::NotSent, None),
-        88..=93 if attempt <= bad_tries => {
+        88..=93 if attempt <= bad_tries && !is_late => {
             let wait = longest.mul_f64((nature >> 40) as f64 % 64.0 / 16.0);
             failed(Cause::status(429), Some(wait))
         }
@@ -273,6 +272,7 @@ pub(crate) fn answer(
                 None,
             )
         }
+        98 if is_late => failed(transient, None),
         98 => failed(Cause::status(503), Some(Duration::from_secs(300))),
         _ => done(plan, source, delivery),
     };
