@@ -187,7 +187,7 @@ mod tests {
             );
         }
         let topology = Topology::compile(&text, "topology.toml", &Process);
-        let mut pipelines = topology.unwrap_or_else(|it| panic!("{it}")).pipelines;
+        let mut pipelines = topology.unwrap_or_else(|error| panic!("{error}")).pipelines;
         fit(&mut pipelines, brokers, limit);
         let ceiling = |Pipeline { policy, .. }| {
             let is_lowered = policy.concurrency_bound == Bound::OpenFiles;

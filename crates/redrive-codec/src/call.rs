@@ -166,17 +166,8 @@ impl Codec {
         if let Some(key) = route_key {
             set_decoded_key(Arc::make_mut(&mut delivery.envelope), key);
         }
-        let stale = if self.body == Body::Json {
-            let headers = delivery.envelope.foreign.iter();
-            headers
-                .filter(|header| names_schema(header))
-                .cloned()
-                .collect()
-        } else {
-            Vec::new()
-        };
         Ok(Some(Box::new(OutputEncoder {
-            stale,
+            stale: self.stale_headers(&delivery.envelope),
             writer,
             root_bytes: self.resolver.root_bytes,
             masked: if documents.is_empty() {
@@ -187,6 +178,18 @@ impl Codec {
             keys,
             name_check: name_check.map(|check| (check, Arc::clone(&delivery.envelope))),
         })))
+    }
+
+    /// The headers that name the source's schema, if the handler receives JSON instead.
+    fn stale_headers(&self, envelope: &Envelope) -> Vec<Header> {
+        if self.body != Body::Json {
+            return Vec::new();
+        }
+        let headers = envelope.foreign.iter();
+        headers
+            .filter(|header| names_schema(header))
+            .cloned()
+            .collect()
     }
 }
 

@@ -320,7 +320,7 @@ impl Dispatcher {
         let Some(reach) = self.destinations.reach() else {
             return;
         };
-        // It changes in steps, because with `verify` each change is committed.
+        // The window changes in steps, because with `verify` each change is committed.
         let wanted = (reach * cx.records_per_call * 2).next_power_of_two();
         let window = wanted.min(MAX_WINDOW).max(cx.policy.flow.window);
         if cx.policy.adaptive_window && std::mem::replace(cx.window, window) < window {

@@ -391,9 +391,9 @@ impl Dispatcher {
                 }
                 let is_refusal = is_split_after(rules, &failure);
                 if has_split && !is_refusal {
-                    let class = classify(rules, &failure).verdict.class;
+                    let classified = classify(rules, &failure);
                     self.outcome_rules()
-                        .record_failure(&mut pending, class, &failure, cx);
+                        .record_failure(&mut pending, &classified, &failure, cx);
                 }
                 let wait = if is_refusal {
                     None

@@ -1,6 +1,6 @@
 //! The concurrency limit of one destination.
 //!
-//! It is the lower of two limits: [`capacity`] keeps calls from queueing in the handler, and
+//! The limit is the lower of two limits: [`capacity`] keeps calls from queueing in the handler, and
 //! [`throttle`] keeps them from being rejected. A call *hangs* if one that started much later has
 //! succeeded, and then counts only against the ceiling. If all slots stay taken for unusually long,
 //! an extra call tests whether the others merely hang.
@@ -280,7 +280,8 @@ impl ConcurrencyLimiter {
             Load::TimedOut => self.record_timeout(permit, now.mono),
             Load::NoInformation => {}
         }
-        while self.starts.pop_front_if(|start| start.is_none()).is_some() {
+        while self.starts.front() == Some(&None) {
+            self.starts.pop_front();
             self.first += 1;
         }
         self.adapt(now);
@@ -348,11 +349,11 @@ impl ConcurrencyLimiter {
         self.throttle
             .record_success(permit.ticket, latency, typical, most, now);
         let lead = (typical * HANGS_AFTER).max(QUICK_EXTRA_INTERVAL);
-        let is_overtaken = |start: &mut Option<Monotonic>| {
+        let is_overtaken = |start: &Option<Monotonic>| {
             !has_hung && start.is_none_or(|at| permit.started.since(at) >= lead)
         };
-        while let Some(start) = self.starts.pop_front_if(is_overtaken) {
-            if start.is_some() {
+        while self.starts.front().is_some_and(is_overtaken) {
+            if self.starts.pop_front().flatten().is_some() {
                 self.hung += 1;
                 if was_extra {
                     capacity.make_room();

@@ -11,10 +11,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
+use redrive_core::failure::classify::Classified;
 use redrive_core::failure::outcome::Cause;
 use redrive_core::record::class::Class;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Offset, Partition};
+use redrive_core::retry;
 use redrive_core::state::guard::KeyHash;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::estimate::HandlerHealth;
@@ -57,7 +59,7 @@ const DOUBT_LASTS: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    /// One for each key, the newest first.
+    /// The latest result of each key, the newest first.
     results: VecDeque<KeyResult>,
     /// The newest call that has got a response, drawn or not.
     responded: Option<KeyResult>,
@@ -94,8 +96,6 @@ pub(super) struct Progress {
     /// The sum of the delays.
     pub(super) schedule: Duration,
     pub(super) is_last_attempt: bool,
-    /// Whether a failure rule sets the tiers. It then decides when the record ends, whatever the status.
-    pub(super) is_own_schedule: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -189,17 +189,12 @@ impl Health {
         }
         let since = failing_since(record, now);
         let is_overdue = now.wall.since(since) >= progress.schedule;
-        let symptom = if progress.is_own_schedule {
-            Symptom::Error
-        } else {
-            record.symptom
-        };
-        let may_guess = symptom == Symptom::Error;
+        let may_guess = record.symptom == Symptom::Error;
         if may_guess && is_overdue && self.guesses.is_confirmed_for(since, now.wall) {
             return Blame::Guess;
         }
         let is_spared = self.spares_attempts();
-        let may_be_own = !is_spared && symptom != Symptom::Overloaded;
+        let may_be_own = !is_spared && record.symptom != Symptom::Overloaded;
         if may_be_own && !self.is_in_doubt(record, since) && self.others_succeed(record, since) {
             return Blame::Record;
         }
@@ -268,7 +263,8 @@ impl Health {
                 self.recovered_at = now.mono;
                 self.doubted_at = is_first.then_some(now.wall);
             }
-            None if self.doubted_at.is_some() => {}
+            None if self.doubted_at.is_some() || !self.guesses.are_unproven() => {}
+            None if self.sample(now.wall.minus(RECENT), None).half_fail() => {}
             None => self.guesses.relax(),
         }
     }
@@ -293,7 +289,7 @@ impl Health {
         let key = Key::of(record);
         let sample = self.sample(since, Some(key));
         let is_later = |result: KeyResult| result.key != key && result.at >= since;
-        sample.failed * 2 < sample.keys && self.responded.is_some_and(is_later)
+        !sample.half_fail() && self.responded.is_some_and(is_later)
     }
 
     /// Whether nothing but a dead letter can end the doubt about a record, and one is allowed now.
@@ -301,20 +297,18 @@ impl Health {
         let Progress {
             schedule,
             is_last_attempt,
-            ..
         } = progress;
         let since = failing_since(record, now);
-        let failed = || {
-            let results = self.results.iter();
-            results.filter(|result| result.symptom.is_failure())
-        };
         let is_due = self.guesses.is_due(schedule, now.wall);
-        if !self.is_failing() && !self.is_in_doubt(record, since) && failed().count() <= FEW {
+        let few_fail = self.sample(since, None).failed <= FEW;
+        if few_fail && !self.is_failing() && !self.is_in_doubt(record, since) {
             return is_last_attempt && (is_due || self.guesses.may_join(since));
         }
         // First calls that still arrive show by themselves when the handler is back.
         let is_old = |result: &KeyResult| now.wall.since(result.at) >= schedule / 2;
-        let only_retries_fail = !self.is_failing() || failed().all(is_old);
+        let results = self.results.iter();
+        let mut failed = results.filter(|result| result.symptom.is_failure());
+        let only_retries_fail = !self.is_failing() || failed.all(is_old);
         let is_overdue = is_last_attempt || now.wall.since(since) >= schedule;
         is_due && is_overdue && only_retries_fail && record.holds_back_key
     }
@@ -333,6 +327,13 @@ impl Health {
     }
 }
 
+impl Sample {
+    /// Whether at least half of the keys have failed, which is also true without any.
+    const fn half_fail(self) -> bool {
+        self.failed * 2 >= self.keys
+    }
+}
+
 impl Key {
     fn of(record: &ActiveDelivery) -> Self {
         let envelope = &record.envelope;
@@ -343,15 +344,17 @@ impl Key {
     }
 }
 
-pub(super) fn symptom_of(class: Class, cause: &Cause, policy: &Policy) -> Symptom {
+pub(super) fn symptom_of(failure: &Classified, cause: &Cause, policy: &Policy) -> Symptom {
     // A built-in handler has no dependency, and fails only for the records that its rules name.
     let is_injected = policy.concurrency.is_none() && matches!(cause, Cause::Named { .. });
-    match (class, cause.http_status()) {
+    match (failure.verdict.class, cause.http_status()) {
         (Class::Permanent | Class::Poison, _) => Symptom::Rejected,
         (Class::Transient, _) if is_injected => Symptom::Rejected,
+        _ if *cause == Cause::NotSent => Symptom::Unavailable,
+        // The rule decides when the record ends, whatever the status.
+        _ if retry::own_tiers(policy, failure).is_some() => Symptom::Error,
         (Class::Throttled, _) | (_, Some(429 | 503)) => Symptom::Overloaded,
         (_, Some(401 | 502 | 504)) => Symptom::Unavailable,
-        _ if *cause == Cause::NotSent => Symptom::Unavailable,
         _ => Symptom::Error,
     }
 }

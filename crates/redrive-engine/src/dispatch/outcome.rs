@@ -133,11 +133,12 @@ impl OutcomeHandler<'_> {
     pub(super) fn record_failure(
         &mut self,
         pending: &mut ActiveDelivery,
-        class: Class,
+        classified: &Classified,
         failure: &Failure,
         cx: &Context<'_>,
     ) {
-        pending.symptom = symptom_of(class, &failure.cause, cx.policy);
+        let class = classified.verdict.class;
+        pending.symptom = symptom_of(classified, &failure.cause, cx.policy);
         let signal = self.breaker(pending).signal_of(class, &failure.cause);
         let wait = retry::plausible_wait(cx.policy, failure.retry_after);
         pending.retry_at = wait.map(|wait| cx.now.mono.plus(wait));
@@ -256,7 +257,7 @@ impl OutcomeHandler<'_> {
         if !is_rejected {
             pending.effect_status = EffectStatus::MayBeApplied;
         }
-        self.record_failure(pending, class, &failure, cx);
+        self.record_failure(pending, &classified, &failure, cx);
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.executions = life
@@ -398,7 +399,6 @@ impl OutcomeHandler<'_> {
         let progress = Progress {
             schedule: cx.policy.schedule.delays.iter().sum(),
             is_last_attempt: true,
-            is_own_schedule: false,
         };
         let blame = self.blame(pending, progress, cx.now);
         if blame == Blame::Guess {
@@ -446,7 +446,7 @@ impl OutcomeHandler<'_> {
             return self.not_called(lane, pending, failure, cx);
         }
         let classified = classify_unverified(&cx.policy.failure.rules, &failure);
-        self.record_failure(pending, classified.verdict.class, &failure, cx);
+        self.record_failure(pending, &classified, &failure, cx);
         let mut failure = failure;
         failure.detail.insert_str(0, "verify: ");
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
@@ -526,7 +526,6 @@ impl OutcomeHandler<'_> {
         let progress = Progress {
             schedule: retry::schedule_length(cx.policy, failure),
             is_last_attempt: next == exhausted,
-            is_own_schedule: retry::own_tiers(cx.policy, failure).is_some(),
         };
         let blame = if pending.symptom.is_failure() && !progress.schedule.is_zero() {
             self.blame(pending, progress, cx.now)

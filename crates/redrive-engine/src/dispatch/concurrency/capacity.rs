@@ -351,7 +351,7 @@ impl Capacity {
     fn end_lull(&mut self, lull: Lull, round: Measurement) {
         let before = self.unloaded.value;
         let loaded = self.latency.value;
-        // One or two calls can be fast by chance.
+        // A round of one or two calls can be fast by chance.
         let at_most = round.high.mul_f64(1.0 + 2.0 / float(round.calls.pow(2)));
         // A latency above that of the last rounds shows that the handler has just lost capacity.
         let may_raise = (lull.is_common || matches!(self.phase, Phase::Holding(_)))

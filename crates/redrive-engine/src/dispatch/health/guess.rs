@@ -97,7 +97,11 @@ impl Guesses {
         trial.released.push_front(key);
     }
 
-    /// The handler has responded, and is not failing.
+    pub(super) const fn are_unproven(&self) -> bool {
+        self.count > 0
+    }
+
+    /// The handler has responded, and most keys succeed.
     pub(super) const fn relax(&mut self) {
         self.count = self.count.saturating_sub(1);
     }

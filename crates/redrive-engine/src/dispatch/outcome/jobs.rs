@@ -155,7 +155,7 @@ impl OutcomeHandler<'_> {
         };
         let classified = classify(&cx.policy.failure.rules, &failure);
         let class = classified.verdict.class;
-        self.record_failure(pending, class, &failure, cx);
+        self.record_failure(pending, &classified, &failure, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.executions = life.executions.saturating_add(1);
         life.in_doubt &= class == Class::Unknown || failure.cause.follows_success();

@@ -76,9 +76,10 @@ fn health(lag: &PipelineLag) -> HandlerHealth {
     };
     let workers = lag.workers.iter().filter(counts);
     let worst = workers.map(|worker| worker.health).max();
-    worst
-        .filter(|_| lag.return_to.is_none())
-        .unwrap_or_default()
+    match lag.return_to {
+        Some(_) => HandlerHealth::default(),
+        None => worst.unwrap_or_default(),
+    }
 }
 
 fn failing_polls(lag: &PipelineLag, calls: RecentCalls) -> Option<Severity> {

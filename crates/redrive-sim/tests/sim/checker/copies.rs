@@ -333,8 +333,7 @@ impl Checker {
             true => answer.is_some(),
             false => answer == Some(HandlerResponse::FailedUntil),
         };
-        let has_own_tiers = by.policy.failure.rules.iter().any(is_ruled);
-        if has_own_tiers {
+        if by.policy.failure.rules.iter().any(is_ruled) {
             most = most.min(1 + i64::from(by.policy.schedule.last_tier_repeats));
         }
         let is_spent = lineage::number(headers, "redrive-executions")
@@ -376,13 +375,8 @@ impl Checker {
                     && (by.policy.order.key != OrderKey::Record
                         || later.any(|(_, stored)| Some(&stored.record.key) == key))
             };
-            self.outages.check_exhausted(
-                holding,
-                source,
-                has_own_tiers,
-                holds_records,
-                by.policy,
-            )?;
+            self.outages
+                .check_exhausted(holding, source, holds_records, by.policy)?;
         }
         if reason.is_none() || lineage::text(headers, "redrive-class").is_none() {
             return broken(

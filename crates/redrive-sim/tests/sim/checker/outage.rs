@@ -28,7 +28,7 @@ pub(crate) struct Outages {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Evidence {
-    Status,
+    Status(u16),
     OtherKeys,
 }
 
@@ -67,8 +67,9 @@ impl Outages {
                 .retain(|((process, ..), to), _| (*process, *to) != (holding.0, server));
         }
         let keys = self.failed_keys.entry((holding, server)).or_default();
-        if status != Some(500) {
-            self.covered.insert((holding, root), Evidence::Status);
+        if let Some(status @ (429 | 503)) = status {
+            self.covered
+                .insert((holding, root), Evidence::Status(status));
         } else if keys.len() >= FAILED_KEYS {
             self.covered.insert((holding, root), Evidence::OtherKeys);
         }
@@ -77,13 +78,11 @@ impl Outages {
         }
     }
 
-    /// A failure rule with its own tiers ends a record whatever the status. `holds_records` tells whether later
-    /// records of its key may wait for it.
+    /// `holds_records` tells whether later records of its key may wait for it.
     pub(super) fn check_exhausted(
         &self,
         holding: Ownership,
         root: RecordOrigin,
-        has_own_tiers: bool,
         holds_records: impl FnOnce() -> bool,
         policy: &Policy,
     ) -> Result<(), Breach> {
@@ -93,7 +92,7 @@ impl Outages {
             && policy.jobs.is_none()
             && !policy.verifies();
         let is_covered = match self.covered.get(&(holding, root)) {
-            Some(Evidence::Status) => !has_own_tiers,
+            Some(Evidence::Status(status)) => !has_own_tiers(policy, *status),
             Some(Evidence::OtherKeys) => {
                 policy.batch.is_none() && policy.limits.flood.is_none() && !holds_records()
             }
@@ -105,4 +104,13 @@ impl Outages {
         }
         Ok(())
     }
+}
+
+/// A failure rule with its own tiers ends a record whatever the status.
+fn has_own_tiers(policy: &Policy, status: u16) -> bool {
+    policy.failure.rules.iter().any(|rule| {
+        let statuses = &rule.when.status;
+        let matches = statuses.is_empty() || statuses.iter().any(|range| range.contains(&status));
+        matches && rule.tiers.is_some()
+    })
 }

@@ -156,6 +156,9 @@ fn may_reveal(bug: Bug, seed: u64) -> bool {
             let event = Interruption::draw(&plan);
             event.is_some_and(|event| interruption::run(&event, Some(bug), None).is_err())
         }),
+        Bug::TopicsMerged(burst) => {
+            plans.any(|plan| plan.beside_burst().is_some_and(|(_, drawn)| drawn == burst))
+        }
         _ => true,
     }
 }

@@ -57,6 +57,16 @@ fn a_few_bad_records_end_on_schedule() {
 }
 
 #[test]
+fn a_rule_with_its_own_tiers_ends_the_records_of_several_keys() {
+    let row = Scenario {
+        how: How::Status(429),
+        settings: "failure = [{ status = [429], class = 'throttled', tiers = ['5s'] }]",
+        ..failing(Who::Burst(2), 2)
+    };
+    assert_eq!(run_for(row, 30).dead_letters.len(), 2);
+}
+
+#[test]
 fn a_bad_record_in_every_key_costs_about_one_schedule() {
     let rows = [(1, 11), (6, 11), (8, 11), (8, 2), (30, 11), (100, 2)];
     let rows = rows.map(|(keys, each)| Scenario {
@@ -85,6 +95,23 @@ fn a_day_of_500s_with_no_other_key_to_call_costs_a_few_dead_letters() {
     check(rows, |row| {
         let dead = run_to_end_within(row, 21 * 3_600).dead_letters.len();
         ((1..=8).contains(&dead), format!("{dead} dead letters"))
+    });
+}
+
+#[test]
+fn one_healthy_key_does_not_make_the_outage_of_a_few_others_cost_more() {
+    let rows = [(5, 80), (8, 60)].map(|(keys, percent)| Scenario {
+        keys,
+        records: 1_500,
+        ..Scenario::new(
+            Who::KeysFor(percent, 6 * 3_600),
+            How::Status(500),
+            Every(15),
+        )
+    });
+    check(rows, |row| {
+        let dead = run_to_end_within(row, 8 * 3_600).dead_letters.len();
+        (dead <= 12, format!("{dead} dead letters"))
     });
 }
 
