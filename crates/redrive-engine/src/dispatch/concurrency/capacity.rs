@@ -46,6 +46,9 @@ const UNQUEUED: f64 = 1.75;
 const FIRST_CUT: f64 = 0.75;
 const HARMLESS_LATENCY: u32 = 32;
 
+/// A cut to less than this fraction discards the average latency.
+const DEEP_CUT: f64 = 0.7;
+
 /// Averages rest on about this many calls.
 const SAMPLE: usize = 32;
 
@@ -337,7 +340,7 @@ impl Capacity {
                 };
             }
         }
-        if gradient < FIRST_CUT {
+        if gradient < DEEP_CUT {
             // The handler has changed, or another worker has misjudged it.
             self.latency = Average {
                 value: median,

@@ -156,9 +156,10 @@ fn may_reveal(bug: Bug, seed: u64) -> bool {
             let event = Interruption::draw(&plan);
             event.is_some_and(|event| interruption::run(&event, Some(bug), None).is_err())
         }),
-        Bug::TopicsMerged(burst) => {
-            plans.any(|plan| plan.beside_burst().is_some_and(|(_, drawn)| drawn == burst))
-        }
+        Bug::TopicsMerged(burst) => plans
+            .flat_map(|plan| plan.with_jobs().into_iter().chain([plan]))
+            .filter_map(|plan| plan.with_sources()?.beside_burst())
+            .any(|(_, drawn)| drawn == burst),
         _ => true,
     }
 }
