@@ -93,7 +93,7 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let mut browser = Browser::start();
     let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["20m"])
-        .fail("fails", Some(1), "transient");
+        .fail("fails", Some(1), "throttled");
     let draft = draft
         .order("while-retrying = 'park'")
         .key("limits", "{ rate = '50/s' }");

@@ -191,7 +191,7 @@ fn a_503_repeats_the_last_tier_until_the_deadline() {
     let expected = "  attempt 3    at 1m 5s → retry.10m, waits 10m
   no attempt   at 11m 5s → retry.10m, waits 10m
   …            retried until the handler recovers
-  attempt 4    at 51m 5s → dead letter (deadline)
+  no attempt   at 51m 5s → dead letter (deadline)
 ";
     assert!(text.ends_with(expected), "{text}");
 }
