@@ -26,7 +26,7 @@ const LEAST_PER_WORKER: u64 = 55;
 /// The most Kafka clients of a worker, with those of its restore and its copier.
 const CLIENTS_PER_WORKER: usize = 10;
 
-/// Those of the heartbeats and the lag report, and one for each operation that the admin port runs at once.
+/// The clients of the heartbeats and the lag report, and one for each operation that the admin port runs at once.
 const CLIENTS_PER_PROCESS: usize = 5 + 8;
 
 /// For listeners and their connections, the schema registry, tokens, name lookups, and connections that

@@ -32,7 +32,7 @@ impl Inspection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Intake {
-    /// It continues to [`admit`](super::admit), unless it is [unsettled](Unsettled::of).
+    /// The record continues to [`admit`](super::admit), unless it is [unsettled](Unsettled::of).
     Ready,
     /// As `Ready`, but its due header names this future time.
     Delayed(Timestamp),

@@ -532,7 +532,7 @@ impl OutcomeHandler<'_> {
         } else {
             Blame::Record
         };
-        // It stays in its tier, or the probes of an outage would use up its attempts.
+        // The record stays in its tier, or the probes of an outage would use up its attempts.
         let uses_no_attempt =
             pending.awaits_connection || blame == Blame::Handler && life.attempt > 0;
         let gets_extra_attempt = || {

@@ -143,7 +143,7 @@ impl Http2 {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         shared.retain(|connection| connection.expires.is_none_or(|expires| now < expires));
-        // One reference is that of the list.
+        // The list holds one reference to each connection, and each call holds another.
         let has_room = |connection: &&Arc<_>| Arc::strong_count(connection) <= MAX_STREAMS;
         if let Some(connection) = shared.iter().find(has_room) {
             return Arc::clone(connection);

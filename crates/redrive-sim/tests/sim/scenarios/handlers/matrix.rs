@@ -65,7 +65,7 @@ fn work_time(row: Scenario) -> f64 {
     seconds(row.latency * 2) * (row.records / row.keys.min(50)) as f64
 }
 
-/// One record always fails.
+/// Judges a cell in which one record always fails.
 fn judge_bad_record(row: Scenario) -> (bool, String) {
     let run = run_to_end_within(row, 40 * 3_600);
     let bad = if row.traffic == Backlog { 0 } else { WARM_UP };
