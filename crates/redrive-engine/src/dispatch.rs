@@ -251,7 +251,7 @@ impl Dispatcher {
         }
         let was_isolated = task.dispatch.is_isolated();
         recovery::update(task, cx);
-        if was_isolated && !task.dispatch.is_isolated() && self.turns.has_tenants() {
+        if was_isolated && !task.dispatch.is_isolated() && self.turns.tenants.are_used() {
             // Crash isolation has queued these records without a turn of their tenants.
             for share in Share::ALL {
                 let at = QueuePosition::front(DestinationId::default(), task.partition, share);
@@ -314,7 +314,7 @@ impl Dispatcher {
 
     /// Lets the window and the slots of the tenants follow the concurrency limit.
     pub(crate) fn refresh_window(&mut self, tasks: &Tasks, cx: &mut Context<'_>) {
-        if self.turns.has_tenants() {
+        if self.turns.tenants.are_used() {
             self.turns.slots = self.destinations.tenant_slots();
         }
         let Some(reach) = self.destinations.reach() else {
@@ -375,7 +375,9 @@ impl Dispatcher {
             }
         }
         // Other tasks may be waiting for its calls or its suspect.
-        if self.destinations.has_queued() || self.isolation.is_active() || self.turns.has_tenants()
+        if self.destinations.has_queued()
+            || self.isolation.is_active()
+            || self.turns.tenants.are_used()
         {
             self.wakeup = Wakeup(Some(Monotonic::default()));
         }
@@ -396,8 +398,12 @@ impl Dispatcher {
     /// Computes the worker's share of the limits, after they or its tasks have changed.
     pub(crate) fn rescale_limits(&mut self, tasks: &Tasks, now: Monotonic) {
         let running = tasks.iter().filter(|task| task.is_running()).count();
-        self.limits
-            .rescale(running, &mut self.turns, &mut self.destinations, now);
+        self.limits.rescale(
+            running,
+            &mut self.turns.tenants,
+            &mut self.destinations,
+            now,
+        );
     }
 
     /// Counts a fate towards the flood limit, if it is a dead letter that counts.

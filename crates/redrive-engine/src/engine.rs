@@ -317,7 +317,7 @@ fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>)
             ordering::complete(task, completion, dispatcher, cx);
         }
         Input::Limits(limits) => dispatcher.set_limits(*limits),
-        Input::TenantLimits(limits) => dispatcher.turns.set_limits(limits),
+        Input::TenantLimits(limits) => dispatcher.turns.tenants.set_limits(limits),
         Input::PartitionCounts(counts) => dispatcher.set_partition_counts(counts),
         Input::Isolation(grant) => dispatcher.set_isolation_grant(grant),
 

@@ -325,7 +325,7 @@ fn settle(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
-    dispatcher.turns.end_turn(&mut pending, cx.now.mono);
+    dispatcher.turns.tenants.end_turn(&mut pending, cx.now.mono);
     let fate = task
         .returns
         .on_settled(id, &pending.envelope, fate, cx.policy, cx.now.wall);

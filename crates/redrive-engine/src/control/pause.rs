@@ -112,7 +112,7 @@ pub(super) fn resume_tenant(
         Applied::TenantNotPaused(partition)
     };
     task.deferral.resume(tenant);
-    dispatcher.turns.resume_tenant(tenant, cx.now.mono);
+    dispatcher.turns.tenants.resume(tenant, cx.now.mono);
     Ok(applied)
 }
 

@@ -184,7 +184,10 @@ impl Dispatcher {
     /// With batches, the concurrency limit adapts to each batch instead.
     fn adapt_to_execution(&mut self, pending: &mut ActiveDelivery, load: Load, now: Now) {
         if let Some(permit) = pending.permit.take() {
-            let load = self.turns.load_for_all(load, &pending.tenant, now.mono);
+            let load = self
+                .turns
+                .tenants
+                .load_for_all(load, &pending.tenant, now.mono);
             self.adapt_concurrency(pending.destination, permit, load, now);
         }
     }
@@ -228,7 +231,7 @@ impl Dispatcher {
             }
         };
         pending.awaits_connection = false;
-        self.turns.end_turn(&mut pending, cx.now.mono);
+        self.turns.tenants.end_turn(&mut pending, cx.now.mono);
         task.dispatch.recovery.suspect = None;
         task.dispatch.in_flight -= 1;
         self.destinations.record_end(&pending);
@@ -263,13 +266,17 @@ impl Dispatcher {
                 return self.proceed(task, id, pending, next, cx);
             }
             AfterCall::Execute => {
-                self.turns.keep_schedule(&pending.tenant, cx.now.mono);
+                self.turns
+                    .tenants
+                    .keep_schedule(&pending.tenant, cx.now.mono);
                 // If the verification was a probe, the execution is part of that probe. The next
                 // call pays for its token.
                 let is_probe = self.destinations.is_probe(pending.call);
                 let to = pending.destination;
                 *task.stage_mut(id)? = DeliveryStage::Backoff(pending);
-                if is_probe && !self.turns.has_tenants() && self.can_call_directly(task, id, to, cx)
+                if is_probe
+                    && !self.turns.tenants.are_used()
+                    && self.can_call_directly(task, id, to, cx)
                 {
                     self.start_call(task, id, cx);
                 } else {
@@ -310,7 +317,7 @@ impl Dispatcher {
     const fn outcome_rules(&mut self) -> OutcomeHandler<'_> {
         OutcomeHandler {
             destinations: &mut self.destinations,
-            turns: &mut self.turns,
+            tenants: &mut self.turns.tenants,
             limits: &mut self.limits,
             failing_keys: &mut self.failing_keys,
             handler_crashes: &mut self.handler_crashes,
@@ -342,7 +349,7 @@ impl Dispatcher {
                 .iter()
                 .chain(outcomes.iter().map(|(id, _)| id));
             if let Some(tenant) = self.turns.only_tenant(tasks, ids.copied(), scope) {
-                load = self.turns.load_for_all(load, &tenant, cx.now.mono);
+                load = self.turns.tenants.load_for_all(load, &tenant, cx.now.mono);
             }
             self.adapt_concurrency(DESTINATION, permit, load, cx.now);
         }
@@ -383,7 +390,7 @@ impl Dispatcher {
                 let is_unknown = may_have_effect(&failure, cx);
                 if is_unknown {
                     pending.effect_status = EffectStatus::MayBeApplied;
-                    self.turns.suspect(&pending.tenant, cx.now.mono);
+                    self.turns.tenants.suspect(&pending.tenant, cx.now.mono);
                     Arc::make_mut(&mut pending.envelope).life.in_doubt = cx.policy.verifies();
                 }
                 if scope == OutcomeScope::Call {
@@ -401,7 +408,7 @@ impl Dispatcher {
                     plausible_wait(cx.policy, failure.retry_after)
                 };
                 // It needs another turn of its tenant.
-                let wait = wait.or(self.turns.has_tenants().then_some(Duration::ZERO));
+                let wait = wait.or(self.turns.tenants.are_used().then_some(Duration::ZERO));
                 requeue(task, id, pending, wait, cx);
             }
         }

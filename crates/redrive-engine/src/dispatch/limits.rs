@@ -9,7 +9,7 @@ use redrive_core::time::Monotonic;
 
 use super::destination::Destinations;
 use super::rate::{TokenBucket, Usage};
-use super::turns::Turns;
+use super::tenants::Tenants;
 
 /// The lower bound of a worker's share of `flood`. A few bad records in one partition are not a
 /// flood.
@@ -38,7 +38,7 @@ impl WorkerLimits {
     pub(super) fn rescale(
         &mut self,
         running: usize,
-        turns: &mut Turns,
+        tenants: &mut Tenants,
         destinations: &mut Destinations,
         now: Monotonic,
     ) {
@@ -53,7 +53,7 @@ impl WorkerLimits {
             .map(|rate| f64::from(rate.count) / rate.per.as_secs_f64() * share);
         self.bucket.set_rate(rate, now);
         let partitions = f64::from(running) / f64::from(total(counts.pipeline));
-        turns.rescale(limits.site_share.as_f64(), partitions, now);
+        tenants.rescale(limits.site_share.as_f64(), partitions, now);
         let flood = limits.flood.map(|Rate { count, per }| {
             let share = u64::from(count) * u64::from(running) / u64::from(total(counts.pipeline));
             Rate {

@@ -26,7 +26,7 @@ use super::health::{Blame, Health, Progress, symptom_of};
 use super::limits::WorkerLimits;
 use super::party;
 use super::random::Random;
-use super::turns::Turns;
+use super::tenants::Tenants;
 use crate::call::Symptom;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, Verification};
@@ -64,7 +64,7 @@ struct AttemptEnd {
 /// it. It sees no task, queue or batch, so it cannot start a call.
 pub(super) struct OutcomeHandler<'a> {
     pub(super) destinations: &'a mut Destinations,
-    pub(super) turns: &'a mut Turns,
+    pub(super) tenants: &'a mut Tenants,
     pub(super) limits: &'a mut WorkerLimits,
     pub(super) failing_keys: &'a mut FailingKeys,
     pub(super) handler_crashes: &'a mut HandlerCrashTracker,
@@ -159,17 +159,18 @@ impl OutcomeHandler<'_> {
         let has_failed = pending.symptom.is_failure();
         // A topic has no breaker. Only that of the server can let its records for other servers pass.
         let may_be_outage = has_failed
-            && self.turns.are_topics()
+            && self.tenants.are_topics()
             && self.destinations.is_silent(pending.destination, now.mono);
-        if may_be_outage && self.turns.has_hung(pending, now.mono) {
+        if may_be_outage && self.tenants.has_hung(pending.turn, now.mono) {
             self.destinations.get_mut(pending.destination).hangs_since = pending.turn.called_at;
         }
-        if has_failed && !may_be_outage && self.turns.fails_alone(&pending.tenant, now.mono) {
+        if has_failed && !may_be_outage && self.tenants.fails_alone(&pending.tenant, now.mono) {
             self.destinations.probe_again(pending.call, now.mono);
         } else {
             self.destinations.record_result(pending, signal, now);
         }
-        self.turns.record_signal(pending, signal, self.limits, now);
+        self.tenants
+            .record_signal(pending, signal, self.limits.probe_every(), now);
     }
 
     fn breaker(&self, pending: &ActiveDelivery) -> &Breaker {
@@ -179,7 +180,7 @@ impl OutcomeHandler<'_> {
     /// The estimate that judges the failure of a record: its tenant's if that fails, or else its
     /// destination's.
     fn judge(&mut self, pending: &ActiveDelivery) -> &mut Health {
-        let of_tenant = self.turns.failing_health(&pending.tenant);
+        let of_tenant = self.tenants.failing_health(&pending.tenant);
         of_tenant.unwrap_or(&mut self.destinations.get_mut(pending.destination).health)
     }
 
@@ -192,7 +193,7 @@ impl OutcomeHandler<'_> {
         }
         // Records may stay in a short tier only if a circuit breaker limits their calls.
         let is_rationed =
-            breaker.is_automatic() || self.turns.is_stopped(&pending.tenant, now.mono);
+            breaker.is_automatic() || self.tenants.is_stopped(&pending.tenant, now.mono);
         match self.judge(pending).blame(pending, progress, now) {
             Blame::Handler if is_rationed => Blame::Handler,
             _ if !self.limits.has_breaker() => Blame::Record,
@@ -466,7 +467,7 @@ impl OutcomeHandler<'_> {
     ) {
         self.failing_keys.record_failure(pending.key);
         if let Some(wait) = retry::plausible_wait(cx.policy, failure.retry_after) {
-            self.turns.retry_after(pending, wait, cx.now.mono);
+            self.tenants.retry_after(pending, wait, cx.now.mono);
         }
         if failure.cause == Cause::Cut {
             self.handler_crashes.record_cut();
@@ -507,7 +508,7 @@ impl OutcomeHandler<'_> {
             .unwrap_or_default();
         let deadline_at = pending.envelope.life.deadline_at;
         !self.breaker(pending).state().is_open()
-            && !self.turns.is_stopped(&pending.tenant, cx.now.mono)
+            && !self.tenants.is_stopped(&pending.tenant, cx.now.mono)
             && retry::fits_in_place(&cx.policy.in_place, spent, wait, cx.now.wall, deadline_at)
     }
 

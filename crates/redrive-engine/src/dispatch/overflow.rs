@@ -135,7 +135,7 @@ impl Dispatcher {
         envelope: &Envelope,
         cx: &Context<'_>,
     ) -> bool {
-        if !self.turns.has_tenants() {
+        if !self.turns.tenants.are_used() {
             return false;
         }
         let waits = match self.turns.congestion(&task.deferral, tenant, cx) {
@@ -169,7 +169,7 @@ impl Dispatcher {
             .most_uncommitted(task.commit_order, cx.policy)
             .unwrap_or(cx.policy.out_of_order.queued);
         // They keep the slots of their tenants, and their job slots.
-        self.turns.waiting() > 0
+        self.turns.tenants.waiting() > 0
             || task.dispatch.awaits_job_slot()
             || task.commit_order == CommitOrder::Partition
             || task

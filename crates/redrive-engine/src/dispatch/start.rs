@@ -75,7 +75,7 @@ impl Dispatcher {
         }
         let at = if let Some((at, tenant)) = healthy_probe {
             scheduler.record_healthy_probe();
-            self.turns.use_as_probe(&tenant, now);
+            self.turns.tenants.use_as_probe(&tenant, now);
             at
         } else if let Some((partition, share)) = redelivery {
             let picked = QueuePosition::front(to, partition, share);
@@ -120,7 +120,7 @@ impl Dispatcher {
             return NextCall::Later;
         }
         let calls = self.calls_for(self.destinations.get(to).in_flight);
-        let purpose = self.turns.purpose();
+        let purpose = self.turns.tenants.purpose();
         self.destinations.next_call(to, calls, purpose, cx.now.mono)
     }
 

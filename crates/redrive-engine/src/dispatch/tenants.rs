@@ -6,7 +6,8 @@
 //! A healthy tenant that holds no slot passes the others, which may be many and all fail.
 //!
 //! With `sources` and no `tenants` table, each source topic is a tenant. Its records may belong to many
-//! customers, so it has neither a circuit breaker nor a `Retry-After` of its own.
+//! customers, so it has neither a circuit breaker nor a `Retry-After` of its own. With neither key, no
+//! tenant is ever active.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use self::activity::{Activity, FailedCall};
 use self::evidence::{Evidence, Standing};
 use self::hanging::HangingSlots;
 use self::pace::Pace;
+use self::ranking::{Group, Listing, Ranking};
 use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};
 use super::health::Health;
@@ -38,6 +40,7 @@ mod activity;
 mod evidence;
 mod hanging;
 mod pace;
+mod ranking;
 
 /// A tenant may hold this many slots for each one that it leaves free. Alone, it gets 7 of 8.
 const SLOTS_PER_FREE_SLOT: usize = 7;
@@ -47,6 +50,9 @@ const SLOTS_PER_RESERVED_SLOT: usize = 16;
 
 /// Healthy tenants pass the others at most this many times in a row, so that those still get turns.
 const MAX_PASSES: usize = 3;
+
+/// The longest interval between the probes of a tenant, if the pipeline has no breaker.
+const PROBE_EVERY: Duration = Duration::from_secs(5);
 
 /// An idle tenant is known to be healthy for this long, as long as its failures are counted.
 const HEALTH_LASTS: Duration = Duration::from_secs(60);
@@ -71,18 +77,16 @@ const MAX_REMEMBERED: usize = 10_000;
 const MAX_LIMITED: usize = 50_000;
 
 #[derive(Debug)]
-pub(super) struct Tenants {
+pub(crate) struct Tenants {
     limits: Arc<TenantLimits>,
+    are_used: bool,
     are_topics: bool,
     /// The worker's fraction of each rate and concurrency.
     share: f64,
     active: HashMap<Tenant, Activity, FixedState>,
-    /// The tenants that have waiting records, except those that wait for the end of a call.
-    turns: BTreeMap<(Group, Rank), Tenant>,
+    ranking: Ranking,
     /// The turns of healthy tenants since another tenant had one.
     passes: usize,
-    blocked: BTreeSet<(Monotonic, Tenant)>,
-    last_number: u64,
     /// The slot time of the tenant that had the last turn. An idle tenant earns no credit.
     used: Duration,
     slots: usize,
@@ -94,19 +98,6 @@ pub(super) struct Tenants {
     pace: Pace,
 }
 
-/// Slots by weight, slot time by weight, and the order of arrival.
-type Rank = (usize, Duration, u64);
-
-/// The tenants that are ranked together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Group {
-    /// Their latest calls got responses.
-    Healthy,
-    Other,
-    /// They share the [`HangingSlots`].
-    Hanging,
-}
-
 /// A worker's part of the limits of one tenant.
 #[derive(Clone, Copy, Debug)]
 struct WorkerLimit {
@@ -114,13 +105,6 @@ struct WorkerLimit {
     /// Per second.
     rate: Option<f64>,
     concurrency: Option<usize>,
-}
-
-/// Where a tenant with waiting records is listed.
-#[derive(Clone, Copy, Debug)]
-enum Listing {
-    Turns((Group, Rank)),
-    Blocked(Monotonic),
 }
 
 /// The slots of a worker. Each call has room for `per_call` records.
@@ -169,13 +153,12 @@ impl Tenants {
     pub(super) fn new(policy: &Policy, seed: u64) -> Self {
         Self {
             limits: policy.tenants.clone().unwrap_or_default(),
+            are_used: policy.has_turns(),
             are_topics: policy.topics_take_turns(),
             share: 1.0,
             active: HashMap::with_hasher(FixedState::with_seed(seed)),
-            turns: BTreeMap::new(),
+            ranking: Ranking::default(),
             passes: 0,
-            blocked: BTreeSet::new(),
-            last_number: 0,
             used: Duration::ZERO,
             slots: 0,
             waiting: 0,
@@ -186,16 +169,21 @@ impl Tenants {
         }
     }
 
+    /// Whether records take turns at all.
+    pub(super) const fn are_used(&self) -> bool {
+        self.are_used
+    }
+
     pub(super) const fn are_topics(&self) -> bool {
         self.are_topics
     }
 
     /// Whether the failures of some records of a tenant stop its others.
     pub(super) fn has_breaker(&self, tenant: &Tenant) -> bool {
-        is_named(tenant) && !self.are_topics
+        self.are_used && is_named(tenant) && !self.are_topics
     }
 
-    pub(super) fn set_limits(&mut self, limits: Arc<TenantLimits>) {
+    pub(crate) fn set_limits(&mut self, limits: Arc<TenantLimits>) {
         self.limits = limits;
     }
 
@@ -293,7 +281,7 @@ impl Tenants {
 
     /// Whether the next turn goes to a tenant that holds no slot.
     pub(super) fn next_holds_no_slot(&self) -> bool {
-        self.firsts().any(|((_, (slots, ..)), _)| *slots == 0)
+        self.ranking.firsts().any(|(rank, _)| rank.share == 0)
     }
 
     /// Whether such a tenant is next, and none is in the call queues.
@@ -328,18 +316,24 @@ impl Tenants {
 
     /// Gives the next turn to a healthy tenant that holds no slot. Returns `false` if none waits.
     pub(super) fn prefer_healthy(&mut self) -> bool {
-        let is_waiting = matches!(self.turns.keys().next(), Some((Group::Healthy, (0, ..))));
+        let is_waiting = self.ranking.first_without_slot(Group::Healthy).is_some();
         if is_waiting {
             self.passes = 0;
         }
         is_waiting
     }
 
-    pub(super) const fn waiting(&self) -> usize {
+    /// The number of records that wait for their turn.
+    pub(crate) const fn waiting(&self) -> usize {
         self.waiting
     }
 
-    pub(super) fn hangs(&self, tenant: &Tenant) -> bool {
+    /// Whether a tenant is stopped or hangs.
+    pub(crate) fn is_failing(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        self.is_stopped(tenant, now) || self.hangs(tenant)
+    }
+
+    fn hangs(&self, tenant: &Tenant) -> bool {
         self.active.get(tenant).map(Activity::group) == Some(Group::Hanging)
     }
 
@@ -376,13 +370,14 @@ impl Tenants {
     }
 
     /// Frees the slots of a record, if it holds any.
-    pub(super) fn end(&mut self, tenant: &Tenant, turn: &mut TenantSlots, now: Monotonic) {
+    pub(crate) fn end_turn(&mut self, record: &mut ActiveDelivery, now: Monotonic) {
+        let turn = &mut record.turn;
         let slots = std::mem::take(&mut turn.slots);
         if slots > 0 {
             let time = now
                 .since(turn.since)
                 .saturating_mul(slots.try_into().unwrap_or(1));
-            self.update(tenant, now, |activity| {
+            self.update(&record.tenant, now, |activity| {
                 activity.slots -= slots;
                 activity.calls -= 1;
                 activity.used += time / activity.weight;
@@ -430,13 +425,18 @@ impl Tenants {
         }
     }
 
+    /// Passes what a call says about the handler to the breaker of its tenant.
     pub(super) fn record_signal(
         &mut self,
         record: &ActiveDelivery,
         signal: Signal,
-        probe_every: Duration,
+        probe_every: Option<Duration>,
         now: Now,
     ) {
+        if !self.are_used {
+            return;
+        }
+        let probe_every = probe_every.unwrap_or(PROBE_EVERY);
         let tenant = &record.tenant;
         let has_failed = record.symptom.is_failure();
         let started = record.turn.called_at;
@@ -482,8 +482,10 @@ impl Tenants {
         !turn.shares_failure && self.hanging.is_hang(now.since(turn.called_at))
     }
 
-    pub(super) fn retry_after(&mut self, tenant: &Tenant, wait: Duration, now: Monotonic) {
-        if self.has_breaker(tenant) {
+    /// Applies a `Retry-After` to the tenant of a record, unless other tenants share the failure.
+    pub(super) fn retry_after(&mut self, record: &ActiveDelivery, wait: Duration, now: Monotonic) {
+        let tenant = &record.tenant;
+        if self.has_breaker(tenant) && !record.turn.shares_failure {
             self.update(tenant, now, |activity| activity.retry_after(wait, now));
         }
     }
@@ -493,16 +495,18 @@ impl Tenants {
         self.update(tenant, now, |activity| activity.is_suspect = true);
     }
 
-    pub(super) fn reset(&mut self, tenant: &Tenant, now: Monotonic) {
+    /// An operator has resumed a tenant, which also closes its breaker.
+    pub(crate) fn resume(&mut self, tenant: &Tenant, now: Monotonic) {
         self.update(tenant, now, Activity::reset);
     }
 
-    pub(super) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
+    pub(crate) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.active
             .get(tenant)
             .is_some_and(|activity| activity.is_stopped(now))
     }
 
+    /// The estimate of a tenant, if it blames the failures on the tenant and not on its records.
     pub(super) fn failing_health(&mut self, tenant: &Tenant) -> Option<&mut Health> {
         let health = self.active.get_mut(tenant)?.health.as_deref_mut();
         health.filter(|health| health.spares_attempts())
@@ -655,10 +659,10 @@ impl Tenants {
     /// Gives the tenants whose wait has ended their rank among the turns, and the hanging ones that
     /// find no room a time for their next call.
     pub(super) fn unblock(&mut self, capacity: Capacity, now: Monotonic) {
-        while let Some((_, tenant)) = self.blocked.first().filter(|(at, _)| *at <= now).cloned() {
+        while let Some(tenant) = self.ranking.unblocked(now).cloned() {
             self.update(&tenant, now, |_| ());
         }
-        while let Some(((_, (0, ..)), tenant)) = self.first(Group::Hanging)
+        while let Some(tenant) = self.ranking.first_without_slot(Group::Hanging)
             && self
                 .active
                 .get(tenant)
@@ -672,7 +676,7 @@ impl Tenants {
 
     /// When something may change without another event.
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        self.blocked.first().map(|(at, _)| *at)
+        self.ranking.next_unblocking()
     }
 
     pub(super) fn statuses(&self, now: Monotonic) -> impl Iterator<Item = (&Tenant, TenantStatus)> {
@@ -710,28 +714,16 @@ impl Tenants {
         self.are_topics && self.pace.is_fast(now)
     }
 
-    /// The first tenant of a group.
-    fn first(&self, group: Group) -> Option<(&(Group, Rank), &Tenant)> {
-        self.firsts().find(|((of, _), _)| *of == group)
-    }
-
-    /// The first tenant of each group.
-    fn firsts(&self) -> impl Iterator<Item = (&(Group, Rank), &Tenant)> {
-        // This runs several times for each call, and usually all tenants are in one group.
-        let last = self.turns.last_key_value().map(|((group, _), _)| *group);
-        std::iter::successors(self.turns.first_key_value(), move |((group, _), _)| {
-            let end = (*group, (usize::MAX, Duration::MAX, u64::MAX));
-            (Some(*group) != last).then(|| self.turns.range(end..).next())?
-        })
-    }
-
     /// The tenant whose turn is next, if one may have another slot.
     fn pick(&self, capacity: Capacity, now: Monotonic) -> Option<(&Tenant, &Activity)> {
-        let candidates = self.firsts().filter_map(|(&(group, rank), tenant)| {
+        let candidates = self.ranking.firsts().filter_map(|(rank, tenant)| {
             let activity = self.active.get(tenant)?;
-            let passes = group == Group::Healthy && activity.slots == 0 && self.passes < MAX_PASSES;
-            self.has_slot(activity, capacity, now)
-                .then_some(((!passes, rank), (tenant, activity)))
+            let passes =
+                rank.group == Group::Healthy && activity.slots == 0 && self.passes < MAX_PASSES;
+            self.has_slot(activity, capacity, now).then_some((
+                (!passes, rank.share, rank.used, rank.number),
+                (tenant, activity),
+            ))
         });
         Some(candidates.min_by_key(|(order, _)| *order)?.1)
     }
@@ -774,6 +766,9 @@ impl Tenants {
         change: impl FnOnce(&mut Activity) -> T,
     ) -> T {
         let Some(activity) = self.active.get_mut(tenant) else {
+            if !self.are_used {
+                return T::default();
+            }
             let limit = self.limit_of(tenant);
             let bucket = TokenBucket::full(limit.rate, now);
             let activity = Activity::new(limit.weight, limit.concurrency, bucket);
@@ -788,36 +783,10 @@ impl Tenants {
         self.hanging.taken -= activity.hanging_slots();
         let result = change(activity);
         self.hanging.taken += activity.hanging_slots();
-        let waiting = activity.waiting();
         self.slots += activity.slots;
-        self.waiting += waiting;
+        self.waiting += activity.waiting();
         self.pace.set_waiting(self.waiting, now);
-        let listing = if waiting == 0 || activity.is_full() {
-            None
-        } else if let Some(at) = activity.blocked_until(now) {
-            Some(Listing::Blocked(at))
-        } else {
-            let share = activity.slots * 10_000 / activity.weight.try_into().unwrap_or(1);
-            // Most changes leave the rank as it is.
-            if let Some(Listing::Turns((group, (listed_share, listed_time, _)))) = activity.listing
-                && (group, listed_share, listed_time) == (activity.group(), share, activity.used)
-            {
-                return result;
-            }
-            self.last_number += 1;
-            let rank = (share, activity.used, self.last_number);
-            Some(Listing::Turns((activity.group(), rank)))
-        };
-        match std::mem::replace(&mut activity.listing, listing) {
-            Some(Listing::Turns(rank)) => drop(self.turns.remove(&rank)),
-            Some(Listing::Blocked(at)) => drop(self.blocked.remove(&(at, tenant.clone()))),
-            None => {}
-        }
-        match listing {
-            Some(Listing::Turns(rank)) => drop(self.turns.insert(rank, tenant.clone())),
-            Some(Listing::Blocked(at)) => drop(self.blocked.insert((at, tenant.clone()))),
-            None => {}
-        }
+        self.ranking.update(tenant, activity, now);
         result
     }
 }

@@ -2,23 +2,17 @@
 //! cannot be called soon to [`overflow`](super::overflow).
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-use std::time::Duration;
 
 use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::policy::Policy;
-use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus};
+use redrive_core::config::tenant::{Tenant, TenantState, TenantStatus};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job;
 use redrive_core::record::position::{Lane, Partition};
-use redrive_core::time::{Monotonic, Now};
+use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::OutcomeScope;
 
-use super::breaker::Signal;
-use super::concurrency::{Load, Purpose};
 use super::destination::Destinations;
-use super::health::Health;
-use super::limits::WorkerLimits;
 use super::overflow::can_leave;
 use super::queue::{self, End, QueuePosition};
 use super::recovery;
@@ -32,13 +26,10 @@ use crate::state::dispatch::Lookahead;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
-/// The longest interval between the probes of a tenant, if the pipeline has no breaker.
-const PROBE_EVERY: Duration = Duration::from_secs(5);
-
 /// The records of a worker that wait for the turn of their tenant or their source topic.
 #[derive(Debug)]
 pub(crate) struct Turns {
-    tenants: Option<Tenants>,
+    pub(crate) tenants: Tenants,
     /// Records that should no longer wait for their tenants in memory.
     evicted: VecDeque<DeliveryId>,
     /// The calls that the tenants divide.
@@ -49,16 +40,10 @@ pub(crate) struct Turns {
 impl Turns {
     pub(super) fn new(policy: &Policy, slots: Option<usize>, seed: u64) -> Self {
         Self {
-            tenants: policy.has_turns().then(|| Tenants::new(policy, seed)),
+            tenants: Tenants::new(policy, seed),
             evicted: VecDeque::new(),
             slots,
             sweep_at: None,
-        }
-    }
-
-    pub(crate) fn set_limits(&mut self, limits: Arc<TenantLimits>) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.set_limits(limits);
         }
     }
 
@@ -69,11 +54,11 @@ impl Turns {
         tenant: &Tenant,
         cx: &Context<'_>,
     ) -> Congestion {
-        match &self.tenants {
-            None => Congestion::None,
-            Some(_) if deferral.paused().contains(tenant) => Congestion::Congested,
-            Some(tenants) => tenants.congestion(tenant, self.capacity(cx), cx.now.mono),
+        if self.tenants.are_used() && deferral.paused().contains(tenant) {
+            return Congestion::Congested;
         }
+        self.tenants
+            .congestion(tenant, self.capacity(cx), cx.now.mono)
     }
 
     pub(crate) fn demand(
@@ -83,85 +68,43 @@ impl Turns {
         tenant: &Tenant,
         cx: &Context<'_>,
     ) -> Demand {
-        match &self.tenants {
-            None => Demand::up_to(cx.policy.deferral.load_size),
-            Some(_) if deferral.paused().contains(tenant) => Demand::NONE,
-            Some(tenants) => tenants.demand(tenant, partition, self.capacity(cx), cx.now.mono),
+        if !self.tenants.are_used() {
+            Demand::up_to(cx.policy.deferral.load_size)
+        } else if deferral.paused().contains(tenant) {
+            Demand::NONE
+        } else {
+            self.tenants
+                .demand(tenant, partition, self.capacity(cx), cx.now.mono)
         }
     }
 
     /// An operator has paused a tenant in this task.
     pub(crate) fn pause_tenant(&mut self, partition: Partition, tenant: &Tenant, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            self.evicted
-                .extend(tenants.take_waiting(partition, Some(tenant), now));
-        }
-    }
-
-    /// An operator has resumed a tenant, which also closes its breaker.
-    pub(crate) fn resume_tenant(&mut self, tenant: &Tenant, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.reset(tenant, now);
-        }
-    }
-
-    /// Frees the slots that a record holds for its tenant.
-    pub(crate) fn end_turn(&mut self, pending: &mut ActiveDelivery, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.end(&pending.tenant, &mut pending.turn, now);
-        }
-    }
-
-    /// The turn of a record has ended with its verification, and its execution needs another.
-    pub(super) fn keep_schedule(&mut self, tenant: &Tenant, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.keep_schedule(tenant, now);
-        }
+        let waiting = self.tenants.take_waiting(partition, Some(tenant), now);
+        self.evicted.extend(waiting);
     }
 
     /// The tenants that have deferred records or failures, or are stopped.
     pub(crate) fn statuses(&self, tasks: &Tasks, now: Monotonic) -> BTreeMap<Tenant, TenantStatus> {
-        if self.are_topics() {
-            return BTreeMap::new();
-        }
         let mut all: BTreeMap<Tenant, TenantStatus> = BTreeMap::new();
-        let mut add = |tenant: &Tenant, status: TenantStatus| {
-            if status != TenantStatus::default() {
-                all.entry(tenant.clone()).or_default().add(status);
-            }
-        };
-        for (tenant, status) in self
-            .tenants
-            .iter()
-            .flat_map(|tenants| tenants.statuses(now))
-        {
-            add(tenant, status);
+        if self.tenants.are_topics() {
+            return all;
+        }
+        for (tenant, status) in self.tenants.statuses(now) {
+            all.entry(tenant.clone()).or_default().add(status);
         }
         for task in tasks.iter() {
-            // Without tenants, the records that wait for a destination belong to none.
-            let counts = task.deferral.stored().counts().iter();
-            for (tenant, &deferred) in
-                counts.filter(|(tenant, _)| self.has_tenants() || !tenant.as_str().is_empty())
-            {
-                add(
-                    tenant,
-                    TenantStatus {
-                        deferred,
-                        ..TenantStatus::default()
-                    },
-                );
+            for (tenant, deferred) in task.deferral.stored().counts() {
+                // Without tenants, the records that wait for a destination belong to none.
+                if self.tenants.are_used() || !tenant.as_str().is_empty() {
+                    all.entry(tenant.clone()).or_default().deferred += deferred;
+                }
             }
             for tenant in task.deferral.paused() {
-                let state = TenantState::Paused;
-                add(
-                    tenant,
-                    TenantStatus {
-                        state,
-                        ..TenantStatus::default()
-                    },
-                );
+                all.entry(tenant.clone()).or_default().state = TenantState::Paused;
             }
         }
+        all.retain(|_, status| *status != TenantStatus::default());
         all
     }
 
@@ -173,7 +116,7 @@ impl Turns {
         destinations: &Destinations,
         cx: &mut Context<'_>,
     ) -> bool {
-        if self.tenants.is_none() {
+        if !self.tenants.are_used() {
             return true;
         }
         let capacity = self.capacity(cx);
@@ -183,14 +126,14 @@ impl Turns {
             && recovery::may_call(task, cx);
         let is_paused = is_paused_at(task, id);
         let is_isolated = task.dispatch.is_isolated();
-        let pending = task.stage_mut(id).and_then(DeliveryStage::waiting_mut);
-        let Some((tenants, pending)) = self.tenants.as_mut().zip(pending) else {
+        let tenants = &mut self.tenants;
+        let Some(pending) = task.stage_mut(id).and_then(DeliveryStage::waiting_mut) else {
             return false;
         };
         if pending.turn.slots > 0 {
             tenants.refund_turn(&pending.tenant, now);
         }
-        tenants.end(&pending.tenant, &mut pending.turn, now);
+        tenants.end_turn(pending, now);
         if is_next {
             tenants.on_queues_empty();
         }
@@ -219,9 +162,12 @@ impl Turns {
         lookahead: Lookahead,
         cx: &mut Context<'_>,
     ) -> Option<()> {
+        if !self.tenants.are_used() {
+            return None;
+        }
         let capacity = self.capacity(cx);
         let now = cx.now.mono;
-        let tenants = self.tenants.as_mut()?;
+        let tenants = &mut self.tenants;
         tenants.unblock(capacity, now);
         let mut queued: usize = destinations
             .ids()
@@ -283,19 +229,12 @@ impl Turns {
     ) {
         let now = cx.now.mono;
         let is_due = self.sweep_at.take_if(|at| *at <= now).is_some();
-        if cx.memory.has_deferred() || self.tenants.as_ref().is_some_and(Tenants::has_active) {
+        if cx.memory.has_deferred() || self.tenants.has_active() {
             self.sweep_at.get_or_insert(now.plus(SWEEP_INTERVAL));
         }
         if is_due {
             self.sweep(tasks, destinations, cx);
         }
-    }
-
-    /// What a call says about the load of the handler. One tenant's own failures say nothing.
-    pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant, now: Monotonic) -> Load {
-        self.tenants
-            .as_ref()
-            .map_or(load, |tenants| tenants.load_for_all(load, tenant, now))
     }
 
     /// The newest record that is queued for a failing destination, and whose tenant is healthy or,
@@ -306,7 +245,7 @@ impl Turns {
         scheduler: &Scheduler,
         tasks: &Tasks,
     ) -> Option<(QueuePosition, Tenant)> {
-        let tenants = self.tenants.as_ref()?;
+        let tenants = self.used_tenants()?;
         let may_be_healthy = |tenant| {
             tenants.is_healthy(tenant)
                 || scheduler.wants_untried_probe() && tenants.is_untried(tenant)
@@ -329,18 +268,11 @@ impl Turns {
         scheduler: &Scheduler,
         tasks: &Tasks,
     ) -> Option<QueuePosition> {
-        let tenants = self.tenants.as_ref()?;
+        let tenants = self.used_tenants()?;
         let queued = || queued_records(destination, scheduler, tasks);
         let newcomers = tenants.newcomers(queued().map(|(_, pending)| &pending.tenant));
         let (at, _) = queued().find(|(_, pending)| newcomers.contains(&pending.tenant))?;
         Some(at)
-    }
-
-    /// The result of [`Self::healthy_probe`] is called.
-    pub(super) fn use_as_probe(&mut self, tenant: &Tenant, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.use_as_probe(tenant, now);
-        }
     }
 
     /// A probe to use instead of `picked`, if that is a retry or replay of a stopped tenant. Such
@@ -355,7 +287,7 @@ impl Turns {
         tasks: &Tasks,
         now: Monotonic,
     ) -> Option<QueuePosition> {
-        let tenants = self.tenants.as_ref()?;
+        let tenants = &self.tenants;
         let task = tasks.get(picked.partition)?;
         let queue = task.dispatch.queued.of(picked.destination, picked.share);
         let pending = task.waiting(*queue.get(picked.index)?)?;
@@ -378,7 +310,7 @@ impl Turns {
         ids: impl Iterator<Item = DeliveryId> + Clone,
         scope: OutcomeScope,
     ) -> Option<Tenant> {
-        self.tenants.as_ref()?;
+        self.used_tenants()?;
         let mut tenants = ids
             .clone()
             .filter_map(|id| Some(running(tasks, id)?.tenant.clone()));
@@ -396,122 +328,33 @@ impl Turns {
         None
     }
 
-    pub(super) const fn has_tenants(&self) -> bool {
-        self.tenants.is_some()
-    }
-
-    pub(super) fn are_topics(&self) -> bool {
-        self.tenants.as_ref().is_some_and(Tenants::are_topics)
-    }
-
-    /// Whether the call of a record, which has just failed, has hung.
-    pub(super) fn has_hung(&self, pending: &ActiveDelivery, now: Monotonic) -> bool {
-        self.tenants
-            .as_ref()
-            .is_some_and(|tenants| tenants.has_hung(pending.turn, now))
-    }
-
     pub(super) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.take_waiting(task.partition, None, now);
-            for entry in task
-                .lanes
-                .iter_mut()
-                .flat_map(|lane| lane.window.open_mut())
+        self.tenants.take_waiting(task.partition, None, now);
+        let lanes = task.lanes.iter_mut();
+        for entry in lanes.flat_map(|lane| lane.window.open_mut()) {
+            if let DeliveryStage::Queued(pending)
+            | DeliveryStage::Running(pending)
+            | DeliveryStage::Backoff(pending) = &mut entry.stage
             {
-                if let DeliveryStage::Queued(pending)
-                | DeliveryStage::Running(pending)
-                | DeliveryStage::Backoff(pending) = &mut entry.stage
-                {
-                    tenants.end(&pending.tenant, &mut pending.turn, now);
-                }
+                self.tenants.end_turn(pending, now);
             }
         }
     }
 
-    /// `partitions` is the worker's fraction of the pipeline's partitions.
-    pub(super) fn rescale(&mut self, site_share: f64, partitions: f64, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.rescale(site_share, partitions, now);
-        }
-    }
-
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        let unblocks_at = self.tenants.as_ref().and_then(Tenants::next_deadline);
+        let unblocks_at = self.tenants.next_deadline();
         unblocks_at.into_iter().chain(self.sweep_at).min()
     }
 
-    pub(super) fn purpose(&self) -> Purpose {
-        self.tenants
-            .as_ref()
-            .map_or(Purpose::Work, Tenants::purpose)
-    }
-
-    /// Passes what a call says about the handler to the breaker of its tenant.
-    pub(super) fn record_signal(
-        &mut self,
-        pending: &ActiveDelivery,
-        signal: Signal,
-        limits: &WorkerLimits,
-        now: Now,
-    ) {
-        if let Some(tenants) = &mut self.tenants {
-            let probe_every = limits.probe_every().unwrap_or(PROBE_EVERY);
-            tenants.record_signal(pending, signal, probe_every, now);
-        }
-    }
-
-    /// Applies a `Retry-After` to the tenant of a record, unless other tenants share the failure.
-    pub(super) fn retry_after(&mut self, pending: &ActiveDelivery, wait: Duration, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants
-            && !pending.turn.shares_failure
-        {
-            tenants.retry_after(&pending.tenant, wait, now);
-        }
-    }
-
-    /// A batch with a record of this tenant has an unknown outcome.
-    pub(super) fn suspect(&mut self, tenant: &Tenant, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.suspect(tenant, now);
-        }
-    }
-
-    /// The estimate of a tenant, if it blames the failures on the tenant and not on its records.
-    pub(super) fn failing_health(&mut self, tenant: &Tenant) -> Option<&mut Health> {
-        self.tenants.as_mut()?.failing_health(tenant)
-    }
-
-    pub(crate) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.tenants
-            .as_ref()
-            .is_some_and(|tenants| tenants.is_stopped(tenant, now))
-    }
-
-    /// Whether a tenant is stopped or hangs.
-    pub(crate) fn is_failing(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.is_stopped(tenant, now)
-            || self
-                .tenants
-                .as_ref()
-                .is_some_and(|tenants| tenants.hangs(tenant))
-    }
-
-    /// The number of records that wait for their turn.
-    pub(crate) fn waiting(&self) -> usize {
-        self.tenants.as_ref().map_or(0, Tenants::waiting)
-    }
-
-    pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.tenants
-            .as_ref()
-            .is_some_and(|tenants| tenants.fails_alone(tenant, now))
+    fn used_tenants(&self) -> Option<&Tenants> {
+        self.tenants.are_used().then_some(&self.tenants)
     }
 
     /// Evicts the records that have waited too long, and lets the tasks check their backlogs.
     fn sweep(&mut self, tasks: &mut Tasks, destinations: &Destinations, cx: &mut Context<'_>) {
         let capacity = self.capacity(cx);
-        if let Some(tenants) = &mut self.tenants {
+        let tenants = &mut self.tenants;
+        if tenants.are_used() {
             let queued = destinations
                 .ids()
                 .flat_map(|to| queued_records(to, &destinations.get(to).scheduler, tasks));

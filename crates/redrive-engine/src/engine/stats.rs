@@ -178,7 +178,7 @@ impl Engine {
     fn count_waiting(&self, now: Monotonic) -> WaitCounts {
         let mut counts = WaitCounts::default();
         let records = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        let turns = &self.assignment.dispatcher.turns;
+        let tenants = &self.assignment.dispatcher.turns.tenants;
         let outage = self
             .shared
             .is_blocked_by_breaker
@@ -186,7 +186,7 @@ impl Engine {
         counts.add(
             WaitPlace::Memory,
             outage.unwrap_or(WaitReason::Capacity),
-            records(turns.waiting()),
+            records(tenants.waiting()),
         );
         for task in self.assignment.tasks.iter() {
             let stopped_by = task.control.pause().map(|_| WaitReason::Pause).or(outage);
@@ -211,7 +211,7 @@ impl Engine {
             let tenant_stopped_by = |tenant: &Tenant| {
                 if task.deferral.paused().contains(tenant) {
                     Some(WaitReason::Pause)
-                } else if turns.is_failing(tenant, now) {
+                } else if tenants.is_failing(tenant, now) {
                     stopped_by.or(Some(WaitReason::Outage))
                 } else {
                     stopped_by.or(task

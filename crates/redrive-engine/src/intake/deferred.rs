@@ -268,7 +268,7 @@ pub(crate) fn on_loaded(
         // A lookup goes before the next load, or a draining backlog would keep it waiting.
         requests.release_first();
     }
-    let is_stopped = |tenant: &Tenant| dispatcher.turns.is_stopped(tenant, cx.now.mono);
+    let is_stopped = |tenant: &Tenant| dispatcher.turns.tenants.is_stopped(tenant, cx.now.mono);
     let source = task.lanes.get(Lane::Source.index());
     let is_committed = |offset: Offset| source.is_some_and(|source| source.is_committed(offset));
     let lost = if load.from == LoadFrom::Source

@@ -160,7 +160,7 @@ pub(super) fn take_back(
     let Some(store) = task.order.store.as_deref() else {
         return;
     };
-    dispatcher.turns.end_turn(&mut pending, cx.now.mono);
+    dispatcher.turns.tenants.end_turn(&mut pending, cx.now.mono);
     if let Some(position) = pending.read_from.held_position() {
         return guard::hold_again(task, id, (key, position), &pending.envelope, cx);
     }

@@ -9,7 +9,7 @@ use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
 
 use super::evidence::Standing;
-use super::{Group, Listing};
+use super::ranking::{Group, Listing};
 use crate::dispatch::breaker::{FIRST_PROBE, Signal};
 use crate::dispatch::health::Health;
 use crate::dispatch::rate::{RoundRobin, TokenBucket};
