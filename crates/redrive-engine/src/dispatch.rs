@@ -29,7 +29,7 @@ use redrive_core::worker::status::WorkerStatus;
 use self::attempt::FailingKeys;
 use self::batch::{Batches, DESTINATION};
 use self::breaker_report::BreakerReport;
-use self::concurrency::{Load, NextCall};
+use self::concurrency::{Load, NextCall, Peers};
 use self::destination::{Destinations, Router};
 use self::handler_crash::HandlerCrashTracker;
 use self::isolation::{CrashIsolation, IsolationStep};
@@ -317,13 +317,14 @@ impl Dispatcher {
         if self.turns.tenants.are_used() {
             self.turns.slots = self.destinations.tenant_slots();
         }
-        let Some(reach) = self.destinations.reach() else {
+        let reach = cx.policy.adaptive_window.then(|| self.destinations.reach());
+        let Some(reach) = reach.flatten() else {
             return;
         };
         // The window changes in steps, because with `verify` each change is committed.
         let wanted = (reach * cx.records_per_call * 2).next_power_of_two();
         let window = wanted.min(MAX_WINDOW).max(cx.policy.flow.window);
-        if cx.policy.adaptive_window && std::mem::replace(cx.window, window) < window {
+        if std::mem::replace(cx.window, window) < window {
             for task in tasks.iter() {
                 cx.outbox.mark_dirty(task.partition);
             }
@@ -397,6 +398,12 @@ impl Dispatcher {
 
     /// Computes the worker's share of the limits, after they or its tasks have changed.
     pub(crate) fn rescale_limits(&mut self, tasks: &Tasks, now: Monotonic) {
+        let partitions = self.limits.partition_counts.pipeline;
+        let is_alone = usize::try_from(partitions).is_ok_and(|all| tasks.len() >= all);
+        let destinations = self.destinations.iter_mut();
+        for limiter in destinations.flat_map(|destination| &mut destination.limiter) {
+            limiter.set_peers(if is_alone { Peers::None } else { Peers::Some });
+        }
         let running = tasks.iter().filter(|task| task.is_running()).count();
         self.limits.rescale(
             running,

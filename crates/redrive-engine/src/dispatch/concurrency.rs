@@ -92,6 +92,13 @@ pub(crate) enum Purpose {
     Probe,
 }
 
+/// Whether other workers of the pipeline call the handler too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Peers {
+    None,
+    Some,
+}
+
 /// Decides how many calls a destination may have in flight, and measures their latency.
 #[derive(Debug)]
 pub(crate) struct ConcurrencyLimiter {
@@ -145,7 +152,7 @@ impl ConcurrencyLimiter {
             memory,
             response_bytes: 0,
             timeout,
-            capacity: adapts.then(|| Capacity::new(timeout)),
+            capacity: adapts.then(|| Capacity::new(timeout, Peers::None)),
             throttle: Throttle::default(),
             round: Round::default(),
             trend: None,
@@ -159,6 +166,12 @@ impl ConcurrencyLimiter {
             succeeded_at: Monotonic::default(),
             extra_calls: 0,
             timeouts: 0,
+        }
+    }
+
+    pub(crate) fn set_peers(&mut self, peers: Peers) {
+        if let Some(capacity) = &mut self.capacity {
+            capacity.set_peers(peers);
         }
     }
 

@@ -7,6 +7,9 @@
 //! The unloaded latency can change, and a worker that starts under load has never seen it. So under a
 //! backlog, workers measure it in a *lull*: they cut their limits to a quarter for a moment. Lulls begin
 //! at multiples of a power of two on the wall clock, so all workers have theirs together.
+//!
+//! Among several workers, the one with the highest estimate of the unloaded latency decides how long the
+//! queue is. So a worker that has [`Peers`] starts more slowly, and tolerates less at first.
 
 use std::time::Duration;
 
@@ -14,20 +17,30 @@ use redrive_core::config::limits::Bound;
 use redrive_core::config::policy::USUAL_CONCURRENCY;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 
-use super::round::{Measurement, Round};
+use super::Peers;
+use super::round::{MIN_CALLS, Measurement, Round};
 use crate::dispatch::{float, whole};
 
 /// Even a handler with a single worker finishes two calls within any workable timeout.
 const INITIAL_LIMIT: f64 = 2.0;
+const INITIAL_LIMIT_WITH_PEERS: f64 = 1.0;
 
 /// A round is on time up to a multiple of the unloaded latency between these. A small limit gets the
-/// larger one, because it has few samples, and so that workers converge on equal shares.
+/// larger one, because it has few samples.
 const MIN_TOLERANCE: f64 = 1.25;
 const MAX_TOLERANCE: f64 = 1.8;
 
-/// Until a common lull has confirmed the unloaded latency, the limit grows quickly only within this
-/// tolerance. The worker may have started under the load of others, and their tolerances would multiply.
-const FIRST_TOLERANCE: f64 = 1.1;
+/// With peers, one of these replaces [`MAX_TOLERANCE`]. The first applies while all their calls may be
+/// queued. The second lets a worker with a small share gain on the others.
+const CAUTIOUS_TOLERANCE: f64 = 1.5;
+const FAIR_TOLERANCE: f64 = 2.0;
+
+/// Within this tolerance, more calls have not raised the latency. A worker with peers grows quickly only
+/// then, until a common lull. It may have started under their load, and the tolerances would multiply.
+const FLAT: f64 = 1.1;
+
+/// If the first late round comes at this limit or before, the calls of peers have queued from the start.
+const EARLY_LIMIT: f64 = 16.0;
 
 /// A worker that is busy itself adds up to this much to the latency.
 const SLACK: Duration = Duration::from_millis(8);
@@ -66,6 +79,9 @@ const LULL_SPACING: u32 = 5;
 /// A lull divides the limit by this.
 const LULL_FACTOR: usize = 4;
 
+/// A latency that falls by this factor in a lull shows a long queue.
+const LONG_QUEUE: f64 = 2.5;
+
 /// Workers whose periods differ still share one lull in this many. Only that one may raise the
 /// unloaded latency: the others may have measured the queue of another worker.
 const COMMON_LULLS: i64 = 4;
@@ -79,16 +95,19 @@ const CAUTIOUS_TIMEOUTS: u32 = 128;
 #[derive(Debug)]
 pub(super) struct Capacity {
     timeout: Duration,
+    peers: Peers,
     limit: f64,
     unloaded: Average,
     latency: Average,
     fastest: Duration,
+    /// The lowest latency of a round of [`Phase::Starting`].
+    lowest: Duration,
     phase: Phase,
     /// Whether the latest round has used the whole limit.
     has_backlog: bool,
     lull: Option<Lull>,
     next_lull: Option<Timestamp>,
-    /// Whether the latest lull has changed nothing, so that only the common ones take place.
+    /// Whether a common lull has found no long queue, so that only the common ones take place.
     is_settled: bool,
     cautious_until: Monotonic,
     throttled_until: Monotonic,
@@ -126,13 +145,18 @@ struct Average {
 }
 
 impl Capacity {
-    pub(super) fn new(timeout: Duration) -> Self {
+    pub(super) fn new(timeout: Duration, peers: Peers) -> Self {
         Self {
             timeout,
-            limit: INITIAL_LIMIT,
+            peers,
+            limit: match peers {
+                Peers::None => INITIAL_LIMIT,
+                Peers::Some => INITIAL_LIMIT_WITH_PEERS,
+            },
             unloaded: Average::default(),
             latency: Average::default(),
             fastest: Duration::MAX,
+            lowest: Duration::MAX,
             phase: Phase::Starting,
             has_backlog: false,
             lull: None,
@@ -141,6 +165,12 @@ impl Capacity {
             cautious_until: Monotonic::default(),
             throttled_until: Monotonic::default(),
             bound: Bound::Demand,
+        }
+    }
+
+    pub(super) fn set_peers(&mut self, peers: Peers) {
+        if std::mem::replace(&mut self.peers, peers) != peers && self.unloaded.calls == 0 {
+            self.restart();
         }
     }
 
@@ -191,7 +221,7 @@ impl Capacity {
         *self = Self {
             cautious_until: self.cautious_until,
             throttled_until: self.throttled_until,
-            ..Self::new(self.timeout)
+            ..Self::new(self.timeout, self.peers)
         };
     }
 
@@ -203,8 +233,7 @@ impl Capacity {
         // The calls that are queued must end first.
         let from = after(self.latency.value);
         let until = after(self.lull_length());
-        let is_queued = self.latency.value > self.unloaded.value.mul_f64(MAX_TOLERANCE);
-        let least = usize::from(self.limit() == 1 && !is_queued);
+        let least = usize::from(self.is_settled || self.limit() == 1 && self.peers == Peers::None);
         self.lull = (from < until).then(|| Lull {
             limit: least.max((self.limit() + arbitrary % LULL_FACTOR) / LULL_FACTOR),
             until,
@@ -249,11 +278,16 @@ impl Capacity {
     fn follow(&mut self, round: Measurement, now: Monotonic) {
         self.latency.add(round.median, round.calls);
         self.has_backlog = round.was_full;
-        if self.unloaded.calls == 0 || round.peak * 2 <= self.limit() {
-            self.unloaded
-                .add((round.median + round.high) / 2, round.calls);
-        } else if self.phase == Phase::Starting {
-            self.unloaded.value = self.unloaded.value.min(round.high);
+        let is_starting = self.phase == Phase::Starting;
+        let has_peers = self.peers == Peers::Some;
+        // The few calls of a small limit differ more by chance.
+        let is_flat =
+            self.unloaded.calls == 0 || round.low <= self.tolerated(FLAT + 2.0 / self.limit);
+        if round.peak * 2 <= self.limit() || is_flat && (is_starting || self.unloaded.calls == 0) {
+            self.unloaded.add(self.estimate(round), round.calls);
+        }
+        if is_starting {
+            self.lowest = self.lowest.min((round.median + round.low) / 2);
         }
         // A queue delays the fast calls too. A change in the mix of fast and slow records does not.
         let longest_wait = round.lower_quartile.saturating_sub(self.fastest) * 2;
@@ -262,30 +296,51 @@ impl Capacity {
         if !round.was_full {
             self.limit = self.limit.min(float(USUAL_CONCURRENCY.max(round.peak * 2)));
             self.bound = Bound::Demand;
-        } else if latency <= target {
-            let unloaded = self.unloaded.value;
-            let early = unloaded.mul_f64(FIRST_TOLERANCE).max(unloaded + SLACK);
-            if !self.is_settled && latency.min(round.low) > early {
+        } else if latency <= target || is_starting && is_flat && has_peers {
+            if has_peers && !self.is_settled && !is_flat {
                 self.phase = Phase::Growing(0.0);
             }
             self.grow(round.median, now);
         } else if round.low > target {
+            if is_starting && has_peers && self.limit <= EARLY_LIMIT {
+                self.unloaded = Average::of(self.lowest, 1);
+            }
             self.shrink(round);
-        } else if self.phase == Phase::Starting {
+        } else if is_starting && !has_peers {
             self.unloaded.add(round.median, round.calls);
         }
     }
 
     /// The latency up to which a round is on time.
     fn target(&self) -> Duration {
+        let most = match self.peers {
+            Peers::None => MAX_TOLERANCE,
+            Peers::Some if self.is_settled && self.limit() > 2 => FAIR_TOLERANCE,
+            Peers::Some => CAUTIOUS_TOLERANCE,
+        };
+        self.tolerated((MIN_TOLERANCE + 2.0 / self.limit.sqrt()).min(most))
+    }
+
+    /// The unloaded latency, by a round without a queue. Alone, a worker loses less by a high estimate.
+    fn estimate(&self, round: Measurement) -> Duration {
+        match self.peers {
+            Peers::None => {
+                let least = (round.median + round.high) / 2;
+                self.unloaded.value.min(round.high).max(least)
+            }
+            Peers::Some => round.median,
+        }
+    }
+
+    fn tolerated(&self, tolerance: f64) -> Duration {
         let unloaded = self.unloaded.value;
-        let tolerance = (MIN_TOLERANCE + 2.0 / self.limit.sqrt()).min(MAX_TOLERANCE);
         let tolerated = unloaded.mul_f64(tolerance).max(unloaded + SLACK);
         tolerated.min((unloaded + self.timeout) / 2)
     }
 
     fn grow(&mut self, latency: Duration, now: Monotonic) {
         let step = match self.phase {
+            Phase::Starting if self.peers == Peers::Some && self.limit() < 4 => 1.0,
             // Tripling takes a slow handler to its capacity in a few rounds.
             Phase::Starting if self.limit() * 3 <= USUAL_CONCURRENCY => 2.0,
             Phase::Starting => 1.0,
@@ -294,7 +349,7 @@ impl Capacity {
         };
         // Up to this limit, no call times out even if all further ones queue.
         let mut safe = self.limit.floor() * (self.timeout / 2).div_duration_f64(latency);
-        if latency <= self.fastest.mul_f64(UNQUEUED) && self.cautious_until <= now {
+        if latency.div_f64(UNQUEUED) <= self.fastest && self.cautious_until <= now {
             safe = safe.max(self.limit * 1.5).max(2.0);
         }
         let wanted = self.limit + (self.limit * step).max(MIN_GROWTH);
@@ -342,10 +397,7 @@ impl Capacity {
         }
         if gradient < DEEP_CUT {
             // The handler has changed, or another worker has misjudged it.
-            self.latency = Average {
-                value: median,
-                calls: 0,
-            };
+            self.latency = Average::of(median, 0);
             self.is_settled = false;
         }
         self.limit *= gradient;
@@ -354,24 +406,36 @@ impl Capacity {
     fn end_lull(&mut self, lull: Lull, round: Measurement) {
         let before = self.unloaded.value;
         let loaded = self.latency.value;
-        // A round of one or two calls can be fast by chance.
-        let at_most = round.high.mul_f64(1.0 + 2.0 / float(round.calls.pow(2)));
         // A latency above that of the last rounds shows that the handler has just lost capacity.
         let may_raise = (lull.is_common || matches!(self.phase, Phase::Holding(_)))
             && round.peak <= self.limit().div_ceil(2)
             && round.low < loaded.mul_f64(MIN_TOLERANCE);
-        if at_most < before {
-            self.unloaded.value = at_most;
-        } else if may_raise && round.low > before {
-            self.unloaded.value = before.max(round.median.min(loaded));
+        // A lull has few calls, so it replaces the average only if chance cannot explain it.
+        let margin = 1.0 + 2.0 / float(round.calls).sqrt();
+        let has_risen = match self.peers {
+            Peers::None => round.low > before,
+            Peers::Some => round.calls >= MIN_CALLS && round.low > before.mul_f64(margin),
+        };
+        let estimate = self.estimate(round);
+        if round.high.mul_f64(margin) < before {
+            self.unloaded = Average::of(estimate, round.calls);
+        } else if may_raise && has_risen {
+            self.unloaded = Average::of(before.max(round.median.min(loaded)), round.calls);
             self.phase = Phase::Growing(STEP);
+        } else if may_raise || estimate < before {
+            self.unloaded.add(estimate, round.calls);
         }
-        let is_unchanged = self.unloaded.value.abs_diff(before) < before / 4;
-        let had_short_queue = round.lower_quartile * 3 > loaded;
-        self.is_settled = is_unchanged && (self.is_settled || lull.is_common && had_short_queue);
-        if !is_unchanged && at_most < loaded {
+        let found = self.unloaded.value;
+        let is_unchanged = found.abs_diff(before) < before / 4;
+        let had_short_queue = round.median.mul_f64(LONG_QUEUE) > loaded;
+        self.is_settled = if self.is_settled {
+            had_short_queue || is_unchanged
+        } else {
+            had_short_queue && lull.is_common
+        };
+        if !is_unchanged && found < before.min(loaded) {
             // The lull has removed a queue, and the next one may remove more.
-            self.limit *= at_most.div_duration_f64(loaded);
+            self.limit *= self.target().div_duration_f64(loaded).min(1.0);
             self.latency = self.unloaded;
             self.phase = Phase::Growing(0.0);
         }
@@ -389,6 +453,10 @@ impl Capacity {
 }
 
 impl Average {
+    const fn of(value: Duration, calls: usize) -> Self {
+        Self { value, calls }
+    }
+
     fn add(&mut self, value: Duration, calls: usize) {
         self.calls = self.calls.min(SAMPLE.saturating_sub(calls)) + calls;
         let weight = float(calls) / float(self.calls);

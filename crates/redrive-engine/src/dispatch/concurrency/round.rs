@@ -11,7 +11,7 @@ use redrive_core::time::Monotonic;
 use super::Load;
 
 /// A round has as many calls as are in flight, within these bounds.
-const MIN_CALLS: usize = 6;
+pub(super) const MIN_CALLS: usize = 6;
 const ENOUGH_CALLS: usize = 256;
 
 /// A round with this many calls lasts at least this long, so that one pause of the worker does not

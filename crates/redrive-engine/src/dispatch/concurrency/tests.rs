@@ -61,6 +61,11 @@ impl Clients {
     fn run(&self, seconds: u64, mut handler: impl FnMut(u64) -> (u64, Load)) -> Run {
         let client = |start: &u64| (*start, limiter(self.ceiling, self.timeout, usize::MAX), 0);
         let mut clients: Vec<_> = self.starts.iter().map(client).collect();
+        if let [_, _, ..] = clients[..] {
+            for (_, limiter, _) in &mut clients {
+                limiter.set_peers(Peers::Some);
+            }
+        }
         let mut in_flight = BTreeMap::new();
         let mut ended = Vec::new();
         let mut late_calls = vec![0; clients.len()];
@@ -246,11 +251,13 @@ fn a_handler_that_is_slow_for_some_records_is_not_throttled() {
                 Load::Success,
             )
         };
-        let calls = Run::of(1, 120, latency).ended.len();
+        // Calls that take most of the timeout make the start slow.
+        let run = Run::of(1, 150, latency);
+        let calls = run.count(Load::Success, 30) + run.count(Load::TimedOut, 30);
         let mean = (percent * slow.min(TIMEOUT_MS) + (100 - percent) * 10) / 100;
-        let unlimited = usize::try_from(120_000 / mean).unwrap() * USUAL_CONCURRENCY;
+        let unlimited = 120_000 / mean * 64;
         assert!(
-            calls * 100 >= unlimited * 85,
+            calls * 100 >= unlimited * 90,
             "{percent} % take {slow} ms: {calls} of {unlimited}"
         );
     }
@@ -334,6 +341,36 @@ fn workers_that_start_under_load_get_a_share_and_build_no_queue() {
     let calls = run.late_calls;
     let all: usize = calls.iter().sum();
     assert!(calls.iter().all(|calls| calls * 20 > all), "{calls:?}");
+}
+
+#[test]
+fn first_calls_that_are_fast_by_chance_do_not_keep_the_limit_low() {
+    let mean_limit = |workers| {
+        let clients = Clients {
+            ceiling: 300,
+            ..Clients::with_defaults(workers)
+        };
+        let limits = (0..20).flat_map(|seed| {
+            let mut random = Random::new(seed);
+            let handler = |now| (now + with_tail(&mut random, 200), Load::Success);
+            clients.run(8, handler).limits
+        });
+        limits.map(|limit| limit.calls).sum::<usize>() / (20 * workers)
+    };
+    let [alone, with_peer] = [1, 2].map(mean_limit);
+    assert!(alone >= 290 && with_peer >= 220, "{alone}, {with_peer}");
+}
+
+#[test]
+fn a_peer_may_join_between_the_last_success_of_a_round_and_its_end() {
+    let mut limiter = limiter(64, TIMEOUT_MS, usize::MAX);
+    let permits = [0, 1, 2, 3, 4, 5].map(|beside| limiter.start(CallKind::First, beside, at(0)));
+    for permit in &permits[1..] {
+        limiter.end(*permit, Load::Success, 1, now_at(0));
+    }
+    limiter.set_peers(Peers::Some);
+    limiter.end(permits[0], Load::NoInformation, 0, now_at(10));
+    assert!(limiter.limit().calls <= 6);
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub(super) enum Group {
     /// Their latest calls got responses.
     Healthy,
     Other,
-    /// They share the [hanging slots](super::hanging).
+    /// These tenants share the [hanging slots](super::hanging).
     Hanging,
 }
 

@@ -14,7 +14,6 @@ const FALL: u64 = 30;
 /// A backlog that lasts for the run, also for a worker with more than its share of the calls.
 fn row(who: Who, workers: usize, work: u64) -> Scenario {
     let slot_seconds = match who {
-        Who::Slots(1) => 180,
         Who::Slots(slots) => slots * 45,
         Who::FallingSlots(slots, _) => slots * 40,
         _ => unreachable!(),
@@ -30,8 +29,6 @@ fn row(who: Who, workers: usize, work: u64) -> Scenario {
 
 fn is_busy_with_a_short_queue(row: Scenario) -> (bool, String) {
     let (slots, seconds): (usize, Range<u64>) = match row.who {
-        // Each lull has only a few calls, and each worker needs several of them.
-        Who::Slots(1) if row.workers > 1 => (1, 120..180),
         Who::Slots(slots) => (slots, 30..45),
         Who::FallingSlots(slots, at) => (slots / 10, at + 60..at + 90),
         _ => unreachable!(),
@@ -67,7 +64,7 @@ fn is_busy_with_a_short_queue(row: Scenario) -> (bool, String) {
 
 #[test]
 fn handlers_with_1_4_and_50_slots_are_busy_within_30_s() {
-    let rows = [(1, 20), (4, 20), (50, 200)].into_iter();
+    let rows = [(1, 20), (4, 20), (4, 100), (50, 200)].into_iter();
     let rows = rows.flat_map(|(slots, work)| [1, 5].map(|of| row(Who::Slots(slots), of, work)));
     check(rows, is_busy_with_a_short_queue);
 }
