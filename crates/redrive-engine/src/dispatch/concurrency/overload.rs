@@ -59,6 +59,7 @@ pub(super) struct OverloadDetector {
     /// Moving averages of the share of rejections among first attempts, and among the other calls.
     rejected_first: f64,
     rejected_again: f64,
+    follows_rejected_retry: bool,
     /// The retries that have succeeded since one was rejected or a first attempt succeeded.
     successful_retries: usize,
     /// The number of the latest call that counts.
@@ -124,6 +125,7 @@ impl OverloadDetector {
     pub(super) fn record_success(&mut self, kind: CallKind, latency: Duration, now: Monotonic) {
         self.busy += latency;
         self.succeeded_at = now;
+        self.follows_rejected_retry = false;
         self.average(kind, 0.0);
         if kind != CallKind::First {
             self.retries_succeed_until = now.plus(OBSERVATION_TTL);
@@ -139,7 +141,11 @@ impl OverloadDetector {
     }
 
     pub(super) fn record_rejection(&mut self, kind: CallKind, now: Monotonic) {
-        self.average(kind, 1.0);
+        // Retries become due in bursts, which a full handler rejects whatever their records.
+        let is_retry = kind == CallKind::Retry;
+        if !(std::mem::replace(&mut self.follows_rejected_retry, is_retry) && is_retry) {
+            self.average(kind, 1.0);
+        }
         if kind == CallKind::Retry {
             self.retries_fail_until = now.plus(OBSERVATION_TTL);
             self.successful_retries = 0;

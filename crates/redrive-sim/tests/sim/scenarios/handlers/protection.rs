@@ -90,9 +90,11 @@ fn check_quotas(part: Part) {
         let before = before.next().unwrap();
         let rejected = run.failed_calls();
         let accepted = run.successful_calls();
+        // If first attempts take every token, the rejected records look bad until a retry succeeds.
+        let has_settled = row.how == How::RetryAfter && run.failed_percent_from(100 * SECOND) < 5.0;
         (
-            // Before the first 429, the limit can now pass 64.
-            rejected <= before + 100 && accepted * 100 >= row.records / 2 * 85,
+            // Before the first 429, the limit can pass 64.
+            (rejected <= before + 100 || has_settled) && accepted * 100 >= row.records / 2 * 85,
             format!(
                 "rejected {rejected} ({before} before), accepted {accepted} of {}",
                 row.records / 2
