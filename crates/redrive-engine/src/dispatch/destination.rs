@@ -304,9 +304,15 @@ impl Destinations {
                 health.run.respond(call, now.mono);
             }
         }
+        let has_hung =
+            record.symptom.is_failure() && now.mono.since(record.turn.called_at) >= SILENCE;
         self.get_mut(call.breaker)
             .update_breaker(now.mono, |breaker| {
                 breaker.record_signal(call.generation, signal, now.mono);
+                // Probes that hang would otherwise take every slot that becomes free.
+                if has_hung && call.kind == CallKind::Retry && breaker.passes_first_attempts() {
+                    breaker.use_probe(now.mono);
+                }
             });
     }
 

@@ -70,8 +70,8 @@ pub(super) struct Health {
     failing_from: Option<Monotonic>,
     /// When a success last ended that.
     recovered_at: Monotonic,
-    /// When first calls last ended it, unless a retry has confirmed that. The keys that had failed may
-    /// still be down: their later records are held, and so no longer count.
+    /// When most keys were last known to fail, unless a retry has succeeded since. Those keys may still
+    /// be down: their later records are held, and so no longer count.
     doubted_at: Option<Timestamp>,
     pub(super) run: FailureRun,
     guesses: Guesses,
@@ -104,6 +104,8 @@ struct KeyResult {
     symptom: Symptom,
     /// When the first call started, or when a retry got its response.
     at: Timestamp,
+    /// The `at` of the key's oldest result since it entered the estimate.
+    known_since: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,13 +147,22 @@ impl Health {
             .get_or_insert(if is_first { since } else { now.wall });
         // A plain stride could follow a pattern of the records.
         let draw = record.call.number.wrapping_mul(0x9E37_79B9) >> 16;
-        let is_drawn = draw.is_multiple_of(in_flight / DRAWN_IN_FLIGHT + 1);
+        let is_drawn = draw.is_multiple_of((in_flight / DRAWN_IN_FLIGHT).max(1));
         let is_recovery = !is_first && !symptom.is_failure();
         let at = if is_recovery { now.wall } else { since };
-        let result = KeyResult { key, symptom, at };
-        // A failed retry counts only for a new owner, which may have nothing else.
-        let is_inherited = || since < started_at && self.results.iter().all(|of| of.key != key);
-        if (is_first || is_recovery) && is_drawn || !is_recovery && is_inherited() {
+        let result = KeyResult {
+            key,
+            symptom,
+            at,
+            known_since: at,
+        };
+        // A key that fails gets no further first call, so it would keep its last success for ever.
+        let is_news = || match self.results.iter().find(|known| known.key == key) {
+            Some(known) => known.symptom.is_failure() != symptom.is_failure() && known.at <= at,
+            // A new owner may have nothing but retries.
+            None => since < started_at && !is_recovery,
+        };
+        if (is_first || is_recovery) && is_drawn || is_news() {
             self.insert(result);
         }
         if !symptom.is_failure() {
@@ -169,6 +180,9 @@ impl Health {
         }
         if !is_first && refusals.weight >= MANY_REFUSALS || self.most_fail(FAILING_FROM, now.wall) {
             self.failing_from.get_or_insert(now.mono);
+        } else if is_first && self.most_fail(FAILING_FROM, since) {
+            // If calls hang, only the successes among the newer ones have ended.
+            self.doubted_at = Some(now.wall);
         }
     }
 
@@ -190,17 +204,21 @@ impl Health {
         let since = failing_since(record, now);
         let is_overdue = now.wall.since(since) >= progress.schedule;
         let may_guess = record.symptom == Symptom::Error;
-        if may_guess && is_overdue && self.guesses.is_confirmed_for(since, now.wall) {
+        let may_end = is_overdue && (record.holds_back_key || progress.is_last_attempt);
+        if may_guess && may_end && self.guesses.is_confirmed_for(since, now.wall) {
             return Blame::Guess;
         }
         let is_spared = self.spares_attempts();
         let may_be_own = !is_spared && record.symptom != Symptom::Overloaded;
-        if may_be_own && !self.is_in_doubt(record, since) && self.others_succeed(record, since) {
+        let others_succeed = self.others_succeed(record, since);
+        if may_be_own && others_succeed && !self.is_in_doubt(record, since) {
             return Blame::Record;
         }
+        // Each success would otherwise release a burst of retries from the shortest tier.
+        let fails_apart = others_succeed && Some(since) < self.doubted_at && !self.run.is_outage();
         if may_guess && self.needs_guess(record, progress, now) {
             Blame::Guess
-        } else if is_spared {
+        } else if is_spared && !fails_apart {
             Blame::Handler
         } else {
             Blame::Unproven
@@ -230,7 +248,7 @@ impl Health {
     }
 
     pub(super) fn summary(&self, now: Timestamp) -> HandlerHealth {
-        let sample = self.sample(now.minus(RECENT), None);
+        let sample = self.sample(now.minus(RECENT), |_| true);
         if self.is_failing() {
             HandlerHealth::Failing
         } else if sample.rejected > FEW && sample.rejected * 100 >= sample.keys * FAILING_FROM {
@@ -242,8 +260,11 @@ impl Health {
         }
     }
 
-    fn insert(&mut self, result: KeyResult) {
-        self.results.retain(|other| other.key != result.key);
+    fn insert(&mut self, mut result: KeyResult) {
+        let known = self.results.iter().position(|of| of.key == result.key);
+        if let Some(before) = known.and_then(|index| self.results.remove(index)) {
+            result.known_since = before.known_since;
+        }
         let newer = self.results.partition_point(|other| other.at > result.at);
         self.results.insert(newer, result);
         self.results.truncate(MAX_KEYS);
@@ -264,7 +285,7 @@ impl Health {
                 self.doubted_at = is_first.then_some(now.wall);
             }
             None if self.doubted_at.is_some() || !self.guesses.are_unproven() => {}
-            None if self.sample(now.wall.minus(RECENT), None).half_fail() => {}
+            None if self.sample(now.wall.minus(RECENT), |_| true).half_fail() => {}
             None => self.guesses.relax(),
         }
     }
@@ -274,8 +295,9 @@ impl Health {
         record.turn.called_at < self.recovered_at
     }
 
-    fn most_fail(&self, percent: usize, now: Timestamp) -> bool {
-        let sample = self.sample(now.minus(RECENT), None);
+    /// Whether most of the keys fail that were called in the period before `until`.
+    fn most_fail(&self, percent: usize, until: Timestamp) -> bool {
+        let sample = self.sample(until.minus(RECENT), |result| result.known_since <= until);
         sample.failed > FEW && sample.failed * 100 >= sample.keys * percent
     }
 
@@ -287,7 +309,7 @@ impl Health {
     /// Whether most other keys get responses, and one has since the record first failed.
     fn others_succeed(&self, record: &ActiveDelivery, since: Timestamp) -> bool {
         let key = Key::of(record);
-        let sample = self.sample(since, Some(key));
+        let sample = self.sample(since, |result| result.key != key);
         let is_later = |result: KeyResult| result.key != key && result.at >= since;
         !sample.half_fail() && self.responded.is_some_and(is_later)
     }
@@ -300,7 +322,7 @@ impl Health {
         } = progress;
         let since = failing_since(record, now);
         let is_due = self.guesses.is_due(schedule, now.wall);
-        let few_fail = self.sample(since, None).failed <= FEW;
+        let few_fail = self.sample(since, |_| true).failed <= FEW;
         if few_fail && !self.is_failing() && !self.is_in_doubt(record, since) {
             return is_last_attempt && (is_due || self.guesses.may_join(since));
         }
@@ -313,10 +335,10 @@ impl Health {
         is_due && is_overdue && only_retries_fail && record.holds_back_key
     }
 
-    fn sample(&self, since: Timestamp, except: Option<Key>) -> Sample {
+    fn sample(&self, since: Timestamp, counts: impl Fn(&KeyResult) -> bool) -> Sample {
         let results = self.results.iter();
         let mut sample = Sample::default();
-        for result in results.filter(|result| Some(result.key) != except) {
+        for result in results.filter(|result| counts(result)) {
             if sample.keys < MIN_SAMPLE || result.at >= since {
                 sample.keys += 1;
                 sample.failed += usize::from(result.symptom.is_failure());

@@ -397,8 +397,9 @@ impl OutcomeHandler<'_> {
 
     fn may_exhaust_unapplied(&mut self, pending: &mut ActiveDelivery, cx: &Context<'_>) -> bool {
         pending.symptom = Symptom::Error;
+        let timeout = classify(&[], &Failure::new(Cause::TimedOut, ""));
         let progress = Progress {
-            schedule: cx.policy.schedule.delays.iter().sum(),
+            schedule: retry::schedule_length(cx.policy, &timeout),
             is_last_attempt: true,
         };
         let blame = self.blame(pending, progress, cx.now);

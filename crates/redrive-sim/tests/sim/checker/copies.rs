@@ -111,6 +111,7 @@ impl Checker {
         &self,
         consumed: &Consumed,
         copy: &Stored,
+        by: &CommitAuthor<'_>,
     ) -> Result<(i64, Option<HandlerResponse>), Breach> {
         let source = consumed.source;
         let before = self.histories[&source].attempt;
@@ -148,8 +149,12 @@ impl Checker {
             Some("expired" | "lethal")
         );
         let most = i64::from(self.policy.schedule.most_attempts());
+        // After the schedule was shortened, a retry repeats the last step of the new schedule.
+        let before_last = i64::from(by.policy.schedule.most_attempts()) - 1;
+        let is_retry = lineage::text(headers, "redrive-due").is_some();
+        let is_shortened = is_retry && before > before_last && attempt == before_last;
         if attempt != expected
-            && !(attempt == before
+            && !((attempt == before || is_shortened)
                 && (Exemption::EndedBeforeCall.covers(has_ended)
                     || Exemption::ConnectionFailed.covers(is_unsent)
                     || Exemption::BreakerMayBeOpen.covers(may_be_probe)))
@@ -177,7 +182,7 @@ impl Checker {
             return Ok(());
         };
         self.kept(cluster, source, place, copy)?;
-        let (attempt, answer) = self.attempt_of(consumed, copy)?;
+        let (attempt, answer) = self.attempt_of(consumed, copy, by)?;
         let headers = &copy.record.headers;
         self.check_rejection_reason(source, answer, place, headers)?;
         let asked = self
@@ -318,7 +323,7 @@ impl Checker {
             return Ok(());
         };
         self.kept(cluster, source, place, copy)?;
-        let (attempt, answer) = self.attempt_of(consumed, copy)?;
+        let (attempt, answer) = self.attempt_of(consumed, copy, by)?;
         let headers = &copy.record.headers;
         let reason = lineage::text(headers, "redrive-reason");
         let replay = lineage::text(headers, "redrive-replay-id");

@@ -104,7 +104,7 @@ fn judge_failing_keys(row: Scenario, percent: u64) -> (bool, String) {
     let affected = Vec::from_iter((0..row.records).filter(|record| row.is_affected(*record)));
     let failing_keys = (0..row.keys).filter(|key| row.is_affected(*key)).count();
     // The later records of a failing key are held, so among many keys only the healthy ones get calls.
-    let is_hidden = percent == 80 && row.keys == 1_000;
+    let is_hidden = percent == 80 && row.keys > 8;
     let is_outage = percent >= 80 && row.keys > 1 && !is_hidden;
     let is_slow = matches!(row.traffic, Every(_));
     let most_dead = match (is_ambiguous(row.how), percent) {
@@ -147,10 +147,14 @@ fn judge_failing_keys(row: Scenario, percent: u64) -> (bool, String) {
 
 fn check_cells(part: Part) {
     // A step of 11 rotates through the values of each dimension.
-    check(part.of(cells(), |at| at % 11 == 0), |row| match row.who {
+    check(part.of(cells(), |at| at % 11 == 0), judge);
+}
+
+fn judge(row: Scenario) -> (bool, String) {
+    match row.who {
         Who::KeysFor(percent, _) => judge_failing_keys(row, percent),
         _ => judge_bad_record(row),
-    });
+    }
 }
 
 #[test]
@@ -159,8 +163,23 @@ fn an_outage_costs_only_time_and_a_bad_record_one_schedule() {
 }
 
 mod full {
+    use super::*;
+
     #[test]
     fn the_remaining_cells_hold() {
-        super::check_cells(super::Part::Remaining);
+        check_cells(Part::Remaining);
+    }
+
+    /// With more than eight calls in flight, the estimate sees only a sample of them.
+    #[test]
+    fn an_outage_of_a_few_dozen_keys_costs_only_time() {
+        let mut rows = cells();
+        rows.retain(|row| {
+            row.keys == 8
+                && is_ambiguous(row.how)
+                && matches!(row.who, Who::KeysFor(80 | 100, 2_000))
+        });
+        let rows = [12, 20, 30].map(|keys| rows.iter().map(move |row| Scenario { keys, ..*row }));
+        check(rows.into_iter().flatten(), judge);
     }
 }
