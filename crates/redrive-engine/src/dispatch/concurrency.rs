@@ -417,7 +417,9 @@ impl ConcurrencyLimiter {
     fn adapt(&mut self, now: Now) {
         let ceiling = self.ceiling().calls;
         let capacity = self.capacity.as_mut();
-        if let Some(lull) = capacity.and_then(|capacity| capacity.poll_lull(self.first, now)) {
+        // The count itself can rise by the same multiple of four from each lull to the next.
+        let arbitrary = self.first.wrapping_mul(0x9E37_79B9) >> 16;
+        if let Some(lull) = capacity.and_then(|capacity| capacity.poll_lull(arbitrary, now)) {
             self.round = lull;
         }
         let Some(found) = self.round.poll(now.mono) else {

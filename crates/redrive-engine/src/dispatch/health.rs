@@ -191,7 +191,7 @@ impl Health {
         self.failing_from.is_some() || self.run.is_outage()
     }
 
-    /// Whether a retry that fails now should use no attempt.
+    /// Whether a retry that fails now should use no attempt, unless other keys succeed again.
     pub(super) const fn spares_attempts(&self) -> bool {
         self.is_failing() || self.refusals.has_several_keys
     }
@@ -215,7 +215,8 @@ impl Health {
             return Blame::Record;
         }
         // Each success would otherwise release a burst of retries from the shortest tier.
-        let fails_apart = others_succeed && Some(since) < self.doubted_at && !self.run.is_outage();
+        let all_fail = self.run.is_outage() || self.refusals.weight >= MANY_REFUSALS;
+        let fails_apart = others_succeed && Some(since) < self.doubted_at && !all_fail;
         if may_guess && self.needs_guess(record, progress, now) {
             Blame::Guess
         } else if is_spared && !fails_apart {

@@ -373,7 +373,7 @@ impl Capacity {
                 from,
                 latency,
                 futile,
-            } if is_near(*latency) && self.limit <= *from * FUTILE_CUT => {
+            } if is_near(*latency) && self.limit <= (*from * FUTILE_CUT).max(1.0) => {
                 *futile += 1;
                 if *futile == FUTILE_ROUNDS {
                     self.limit = *from;
@@ -406,14 +406,16 @@ impl Capacity {
     fn end_lull(&mut self, lull: Lull, round: Measurement) {
         let before = self.unloaded.value;
         let loaded = self.latency.value;
+        let is_holding = matches!(self.phase, Phase::Holding(_));
         // A latency above that of the last rounds shows that the handler has just lost capacity.
-        let may_raise = (lull.is_common || matches!(self.phase, Phase::Holding(_)))
+        let may_raise = (lull.is_common || is_holding)
             && round.peak <= self.limit().div_ceil(2)
             && round.low < loaded.mul_f64(MIN_TOLERANCE);
         // A lull has few calls, so it replaces the average only if chance cannot explain it.
         let margin = 1.0 + 2.0 / float(round.calls).sqrt();
         let has_risen = match self.peers {
             Peers::None => round.low > before,
+            Peers::Some if is_holding => round.low > before.mul_f64(margin),
             Peers::Some => round.calls >= MIN_CALLS && round.low > before.mul_f64(margin),
         };
         let estimate = self.estimate(round);

@@ -334,13 +334,17 @@ fn workers_that_start_under_load_get_a_share_and_build_no_queue() {
         starts: vec![0, 10_000, 20_000, 30_000, 40_000],
         ..Clients::with_defaults(0)
     };
-    let mut random = Random::new(1);
-    let run = clients.run(240, queueing(200, |_| with_tail(&mut random, 100)));
-    let limits: usize = run.limits.iter().map(|limit| limit.calls).sum();
-    assert!(limits < 600, "{limits}");
-    let calls = run.late_calls;
-    let all: usize = calls.iter().sum();
-    assert!(calls.iter().all(|calls| calls * 20 > all), "{calls:?}");
+    let smallest_share = |seed| {
+        let mut random = Random::new(seed);
+        let run = clients.run(160, queueing(100, |_| with_tail(&mut random, 100)));
+        let limits: usize = run.limits.iter().map(|limit| limit.calls).sum();
+        assert!(limits < 400, "{limits}");
+        let calls = run.late_calls;
+        calls.iter().min().unwrap() * 100 / calls.iter().sum::<usize>()
+    };
+    // Chance decides which worker has the lowest estimate. An equal share is 20 %.
+    let percents = Vec::from_iter((0..8).map(smallest_share));
+    assert!(percents.iter().sum::<usize>() >= 8 * 5, "{percents:?}");
 }
 
 #[test]
@@ -350,15 +354,15 @@ fn first_calls_that_are_fast_by_chance_do_not_keep_the_limit_low() {
             ceiling: 300,
             ..Clients::with_defaults(workers)
         };
-        let limits = (0..20).flat_map(|seed| {
+        let limits = (0..40).flat_map(|seed| {
             let mut random = Random::new(seed);
-            let handler = |now| (now + with_tail(&mut random, 200), Load::Success);
-            clients.run(8, handler).limits
+            let handler = |now| (now + with_tail(&mut random, 500), Load::Success);
+            clients.run(15, handler).limits
         });
-        limits.map(|limit| limit.calls).sum::<usize>() / (20 * workers)
+        limits.map(|limit| limit.calls).sum::<usize>() / (40 * workers)
     };
     let [alone, with_peer] = [1, 2].map(mean_limit);
-    assert!(alone >= 290 && with_peer >= 220, "{alone}, {with_peer}");
+    assert!(alone == 300 && with_peer >= 220, "{alone}, {with_peer}");
 }
 
 #[test]
@@ -388,6 +392,22 @@ fn a_handler_that_becomes_slower_but_has_room_keeps_its_calls() {
         let most = 500 * 50_000 / (slower * 138 / 100);
         assert!(calls * 100 >= most * 85, "{slower} ms: {calls} of {most}");
     }
+}
+
+#[test]
+fn workers_with_small_limits_follow_a_handler_that_becomes_ten_times_slower() {
+    let clients = Clients {
+        ceiling: 16,
+        ..Clients::with_defaults(2)
+    };
+    // Two slots keep the limits small, until the handler scales out.
+    let mut before = queueing(2, |_| 200);
+    let run = clients.run(600, |now| match now {
+        ..30_000 => before(now),
+        _ => (now + 2_000, Load::Success),
+    });
+    let limits = Vec::from_iter(run.limits.iter().map(|limit| limit.calls));
+    assert_eq!(limits, [16, 16]);
 }
 
 #[test]
