@@ -21,8 +21,8 @@ use self::checkpoint::Checkpoint;
 use self::duplicate_instance::DuplicateDetector;
 use self::finished::FinishedPlan;
 use self::write_backoff::{Scope, UnwritableTasks};
-use crate::commit_queue::CommitQueue;
 use crate::commit_queue::bisect::WriteIndex;
+use crate::commit_queue::{CommitQueue, Workload};
 use crate::context::Context;
 use crate::deferral::DeferralChanges;
 use crate::delivery::{Settled, TaskId};
@@ -154,14 +154,14 @@ impl Committer {
     pub(crate) fn begin_if_due(
         &mut self,
         tasks: &mut Tasks,
-        calls_are_idle: bool,
+        workload: Workload,
         cx: &mut Context<'_>,
     ) {
         cx.commit_queue.refresh(tasks);
         if self.open.is_some() || cx.now.mono < self.not_before {
             return;
         }
-        if let Some(purpose) = self.next_transaction_purpose(tasks, calls_are_idle, cx) {
+        if let Some(purpose) = self.next_transaction_purpose(tasks, workload, cx) {
             self.begin(purpose, tasks, cx);
         }
         // No transaction has begun if all ready records are behind a suspect.
@@ -177,17 +177,17 @@ impl Committer {
     pub(crate) fn next_deadline(
         &self,
         tasks: &Tasks,
-        calls_are_idle: bool,
+        workload: Workload,
         queue: &CommitQueue,
         policy: &Policy,
     ) -> Option<Monotonic> {
         if self.open.is_some() {
             return None;
         }
-        let at_once =
-            (queue.has_requests() || queue.bisection.can_proceed(tasks)).then_some(self.not_before);
-        let ready = queue.commit_deadline(policy).map(|at| {
-            if calls_are_idle || revocation_awaits_commit(tasks) {
+        let at_once = (queue.has_urgent_requests(workload) || queue.bisection.can_proceed(tasks))
+            .then_some(self.not_before);
+        let ready = queue.commit_deadline(policy, workload).map(|at| {
+            if workload == Workload::Idle || revocation_awaits_commit(tasks) {
                 self.not_before
             } else {
                 at
@@ -297,7 +297,7 @@ impl Committer {
     fn next_transaction_purpose(
         &self,
         tasks: &Tasks,
-        calls_are_idle: bool,
+        workload: Workload,
         cx: &Context<'_>,
     ) -> Option<Purpose> {
         let queue = &*cx.commit_queue;
@@ -310,14 +310,16 @@ impl Committer {
             return Some(Purpose::Probe(partition, part, backoff.target));
         }
         let bisects = queue.bisection.can_proceed(tasks);
-        let regular = queue.has_requests()
+        let deadline = queue.commit_deadline(cx.policy, workload);
+        let is_overdue = deadline.is_some_and(|at| at <= now);
+        let regular = queue.has_urgent_requests(workload)
             || queue.is_saturated(cx.policy)
             || (queue.has_ready()
-                && (calls_are_idle
+                && (workload == Workload::Idle
                     || bisects
                     || cx.memory.is_exhausted()
                     || revocation_awaits_commit(tasks)
-                    || queue.is_overdue(cx.policy, now)));
+                    || is_overdue));
         if bisects && (queue.bisection.goes_next() || !regular) {
             return Some(Purpose::Bisect);
         }

@@ -2,6 +2,7 @@
 //! commit.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
 use redrive_core::record::envelope::DeliveryId;
@@ -20,6 +21,12 @@ pub(crate) mod bisect;
 
 /// A transaction of this size is large enough: its fixed cost no longer matters.
 const ENOUGH_BYTES: usize = 8 << 20;
+
+/// The default commit interval under a backlog. The outputs are late then anyway.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A record that has waited this long for its transaction shows that commits are stuck, not just slow.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct CommitQueue {
@@ -40,6 +47,16 @@ pub(crate) struct CommitQueue {
     last_settle_seq: u64,
     pub(crate) consecutive_aborts: u32,
     pub(crate) bisection: Bisection,
+}
+
+/// What the handler calls of a worker would gain from an early commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// No record will finish soon, so a transaction has nothing to wait for.
+    Idle,
+    Busy,
+    /// Records wait for the concurrency limit, so no commit can lead to more calls.
+    Backlog,
 }
 
 /// How a transaction has ended for one of its tasks.
@@ -122,12 +139,12 @@ impl CommitQueue {
     }
 
     /// Lets the next transaction grow beyond the windows, as long as transactions succeed and none
-    /// is overdue.
+    /// is stuck.
     pub(crate) fn read_ahead(&self, policy: &Policy, now: Monotonic) -> ReadAhead {
         let is_small = self.ready < policy.flow.batch && self.settled_bytes < ENOUGH_BYTES;
         let is_healthy = self.consecutive_aborts == 0
             && self.bisection.is_empty()
-            && !self.is_overdue(policy, now);
+            && self.oldest.is_none_or(|at| now.since(at) < STUCK_AFTER);
         // With `verify`, read-ahead is denied, because a lane may have only two windows of
         // uncommitted records: one is handled while the other is committed.
         if is_small && is_healthy && !policy.verifies() {
@@ -164,16 +181,19 @@ impl CommitQueue {
     }
 
     /// When the oldest ready record has waited for the commit interval.
-    pub(crate) fn commit_deadline(&self, policy: &Policy) -> Option<Monotonic> {
-        Some(self.oldest?.plus(policy.flow.commit_interval))
+    pub(crate) fn commit_deadline(&self, policy: &Policy, workload: Workload) -> Option<Monotonic> {
+        // The records of a quiet tenant or topic pass a backlog.
+        let may_wait = policy.adaptive_commit_interval && !policy.has_turns();
+        Some(self.oldest?.plus(match workload {
+            Workload::Backlog if may_wait => BACKLOG_INTERVAL,
+            Workload::Idle | Workload::Busy | Workload::Backlog => policy.flow.commit_interval,
+        }))
     }
 
-    pub(crate) fn is_overdue(&self, policy: &Policy, now: Monotonic) -> bool {
-        self.commit_deadline(policy).is_some_and(|at| at <= now)
-    }
-
-    pub(crate) fn has_requests(&self) -> bool {
-        !self.required.is_empty() || !self.commit_if_changed.is_empty()
+    /// Whether a task has asked for a transaction that cannot wait for the ready records' one.
+    pub(crate) fn has_urgent_requests(&self, workload: Workload) -> bool {
+        let shares_next = workload == Workload::Backlog && self.has_ready();
+        !self.required.is_empty() || !self.commit_if_changed.is_empty() && !shares_next
     }
 
     pub(crate) fn is_requested(&self, partition: Partition) -> bool {
@@ -226,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abort_or_an_overdue_commit_denies_read_ahead() {
+    fn an_abort_or_a_stuck_commit_denies_read_ahead() {
         let mut policy = redrive_core::config::policy::fixture::policy(&[]);
         policy.flow.batch = 100;
         let mut queue = CommitQueue::default();
@@ -238,7 +258,9 @@ mod tests {
         );
         assert_eq!(queue.read_ahead(&policy, start), ReadAhead::Allowed);
         let overdue = start.plus(policy.flow.commit_interval);
-        assert_eq!(queue.read_ahead(&policy, overdue), ReadAhead::Denied);
+        assert_eq!(queue.read_ahead(&policy, overdue), ReadAhead::Allowed);
+        let stuck = start.plus(STUCK_AFTER);
+        assert_eq!(queue.read_ahead(&policy, stuck), ReadAhead::Denied);
         queue.consecutive_aborts = 1;
         assert_eq!(queue.read_ahead(&policy, start), ReadAhead::Denied);
     }

@@ -41,6 +41,7 @@ use self::random::Random;
 use self::recent_ids::RecentIds;
 use self::turns::Turns;
 use crate::call::DestinationId;
+use crate::commit_queue::Workload;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition};
 use crate::state::dispatch::Lookahead;
@@ -101,6 +102,8 @@ pub(crate) struct Dispatcher {
     handler_crashes: HandlerCrashTracker,
     /// Records whose calls are in flight, over all tasks.
     in_flight: usize,
+    /// Whether records wait for the concurrency limit of a destination that works.
+    has_backlog: bool,
     wakeup: Wakeup,
     counts: CallCounts,
     recent_ids: RecentIds,
@@ -137,6 +140,7 @@ impl Dispatcher {
             failing_keys: FailingKeys::default(),
             handler_crashes: HandlerCrashTracker::default(),
             in_flight: 0,
+            has_backlog: false,
             wakeup: Wakeup::default(),
             counts: CallCounts::default(),
             recent_ids: RecentIds::default(),
@@ -192,6 +196,7 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
         self.wakeup = Wakeup(None);
+        self.has_backlog = false;
         if let Some(batches) = &mut self.batches {
             batches.clear_deadline();
         }
@@ -509,9 +514,14 @@ impl Dispatcher {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Whether no record will complete soon, so that a transaction has nothing to wait for.
-    pub(crate) const fn is_idle(&self) -> bool {
-        self.in_flight == 0 && self.wakeup.0.is_none()
+    pub(crate) const fn workload(&self) -> Workload {
+        if self.in_flight == 0 && self.wakeup.0.is_none() {
+            Workload::Idle
+        } else if self.has_backlog {
+            Workload::Backlog
+        } else {
+            Workload::Busy
+        }
     }
 
     pub(crate) fn is_breaker_open(&self) -> bool {

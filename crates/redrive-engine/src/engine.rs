@@ -121,7 +121,7 @@ impl Engine {
             self.shared.memory.can_wake().then_some(now.mono),
             assignment.committer.next_deadline(
                 &assignment.tasks,
-                assignment.dispatcher.is_idle(),
+                assignment.dispatcher.workload(),
                 &self.shared.commit_queue,
                 policy,
             ),
@@ -406,7 +406,7 @@ fn advance(assignment: &mut Assignment, cx: &mut Context<'_>) {
 
         if !cx.outbox.has_dirty() {
             // A new transaction frees room in the windows of its tasks, and marks them dirty.
-            committer.begin_if_due(tasks, dispatcher.is_idle(), cx);
+            committer.begin_if_due(tasks, dispatcher.workload(), cx);
         }
         if !cx.outbox.has_dirty() {
             break;

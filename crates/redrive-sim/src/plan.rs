@@ -458,6 +458,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         },
         concurrency: None,
         adaptive_window: false,
+        adaptive_commit_interval: false,
         failure: Default::default(),
         limits: Default::default(),
         due: None,

@@ -170,6 +170,7 @@ fn draw_policy(plan: &Plan, random: &mut Random) -> Policy {
         order.held, failure.crash_limit, flow.window, flow.batch, flow.commit_interval, flow.drain,
         flow.recommit
     }
+    policy.adaptive_commit_interval = policy.flow.commit_interval == DEFAULTS.flow.commit_interval;
     if !policy.verifies() {
         mostly_default!(unknown);
     }

@@ -96,6 +96,7 @@ pub(crate) fn read(
     let for_batches = policy.batch.map_or(0, |batch| batch.max_records * 4);
     let window = for_batches.max(WINDOW.default());
     policy.adaptive_window = WINDOW.field(&section).is_none();
+    policy.adaptive_commit_interval = COMMIT_INTERVAL.field(&section).is_none();
     // A call that outlasts the drain overlaps with the next owner's call for the same key.
     let drain = DRAIN.default().max(policy.handler_timeout + DRAIN_MARGIN);
     policy.flow = Flow {
@@ -173,7 +174,7 @@ table!(
     const COMMIT_INTERVAL: Setting<Duration> = key(
         "commit-interval",
         &Durations(Duration::from_millis(1)..=Duration::from_secs(1)),
-        "The longest time that a finished record waits for its transaction to start: {min} to {max}. Default: {default}.",
+        "The longest time that a finished record waits for its transaction to start: {min} to {max}. Default: {default}, or 250ms while records wait for the concurrency limit.",
     )
     .with_default("50ms");
 

@@ -87,6 +87,8 @@ pub struct Policy {
     pub adaptive_concurrency: bool,
     /// Whether the window grows with the concurrency limit, beyond that of `flow`.
     pub adaptive_window: bool,
+    /// Whether transactions are less frequent under a backlog, because no `commit-interval` is written.
+    pub adaptive_commit_interval: bool,
     /// Which failures open the circuit breaker.
     pub breaker_counts: BreakerCounts,
     /// The event id of a record that has no configured one.
@@ -168,6 +170,7 @@ impl Default for Policy {
             },
             adaptive_concurrency: false,
             adaptive_window: true,
+            adaptive_commit_interval: true,
             breaker_counts: BreakerCounts::default(),
             default_id: DefaultId::Unique {
                 scope: String::new(),

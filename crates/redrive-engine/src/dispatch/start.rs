@@ -52,7 +52,13 @@ impl Dispatcher {
         if !allows_first_attempts && healthy_probe.is_none() {
             blocked_until = blocked_until.max(probe_at);
         }
-        let next_call = self.next_slot(to, cx).max(NextCall::after(blocked_until));
+        let next_slot = self.next_slot(to, cx);
+        // The records of another destination pass this backlog.
+        self.has_backlog = next_slot != NextCall::Now
+            && state == BreakerState::Closed
+            && self.destinations.len() == 1
+            && !self.isolation.blocks_others();
+        let next_call = next_slot.max(NextCall::after(blocked_until));
         if let NextCall::At(at) = next_call {
             self.wakeup.no_later_than(at);
         }

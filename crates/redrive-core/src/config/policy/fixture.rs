@@ -39,6 +39,7 @@ pub fn policy(tiers: &[u64]) -> Policy {
         handler_timeout: Duration::ZERO,
         concurrency: None,
         adaptive_window: false,
+        adaptive_commit_interval: false,
         failure: Default::default(),
         due: None,
         flow: Flow {

@@ -54,6 +54,26 @@ fn a_transaction_begins_at_once_when_idle_and_after_the_commit_interval_under_lo
 }
 
 #[test]
+fn a_backlog_lengthens_the_default_commit_interval_but_not_a_written_one() {
+    let wait = |is_default, records| {
+        let mut worker = Worker::running(Policy {
+            concurrency: Some(1),
+            adaptive_commit_interval: is_default,
+            ..policy(&[])
+        });
+        let records = (0..records).map(|offset| record(offset, &offset.to_string()));
+        worker.fetch(Lane::Source, records.collect());
+        worker.answer(done());
+        let timeout = worker.engine.poll_timeout(worker.now());
+        timeout.unwrap().as_millis()
+    };
+    assert_eq!(
+        [wait(true, 3), wait(true, 2), wait(false, 3)],
+        [250, 50, 50]
+    );
+}
+
+#[test]
 fn after_an_abort_the_same_results_are_tried_again_and_no_handler_runs() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);

@@ -218,12 +218,16 @@ fn with_verify_transactions_stay_within_the_window() {
 }
 
 #[test]
-fn read_ahead_ends_after_the_commit_interval_while_a_transaction_hangs() {
-    let mut worker = behind(|_| {});
-    sizes(&mut worker, &done());
-    worker.answer(done());
-    worker.wait(50);
-    assert_eq!(complete_calls(&mut worker, &done()), SHARE);
+fn read_ahead_outlasts_a_slow_transaction_but_not_one_that_hangs() {
+    let calls_after = |millis| {
+        let mut worker = behind(|_| {});
+        sizes(&mut worker, &done());
+        worker.answer(done());
+        worker.wait(millis);
+        complete_calls(&mut worker, &done())
+    };
+    assert!(calls_after(500) > SHARE);
+    assert_eq!(calls_after(2_000), SHARE);
 }
 
 #[test]
