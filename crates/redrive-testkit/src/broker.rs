@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::listener::{self, Listener};
+
 /// A broker with its own data directory. Dropping it stops the broker and deletes the data, unless
 /// `keep` is set.
 #[derive(Debug)]
@@ -45,6 +47,18 @@ impl Broker {
         );
         broker.keep = keep;
         Ok(broker)
+    }
+
+    /// Restarts the broker with one more listener. [`Self::bootstrap`] stays as it is.
+    pub fn add_listener(&self, listener: Listener) -> Result<()> {
+        let run = |what| -> Result<()> {
+            let output = self.script(what).output()?;
+            ensure!(output.status.success(), "scripts/kafka {what}: {output:?}");
+            Ok(())
+        };
+        run("stop")?;
+        listener::add(&self.folder.join("node-1"), &[listener], &[])?;
+        run("restart")
     }
 
     fn script(&self, what: &str) -> Command {

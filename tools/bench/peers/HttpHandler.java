@@ -8,17 +8,18 @@ import org.apache.hc.client5.http.impl.io.PoolingHttpClientConnectionManagerBuil
 import org.apache.hc.core5.http.ContentType;
 import org.apache.hc.core5.http.io.entity.ByteArrayEntity;
 import org.apache.hc.core5.http.io.entity.EntityUtils;
+import org.apache.hc.core5.pool.PoolConcurrencyPolicy;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 
 /** Calls a job's handler over persistent connections. */
 public final class HttpHandler implements AutoCloseable {
-    /** The {@code handler.http.concurrency} that redrive has beside the peers. */
-    static final int CONCURRENCY = 64;
+    /** More than any peer uses, so that its own concurrency is the only limit. */
+    private static final int CONNECTIONS = 10_000;
 
     private final URI url;
     private final CloseableHttpClient client = HttpClients.createMinimal(PoolingHttpClientConnectionManagerBuilder.create()
-            .setMaxConnTotal(CONCURRENCY)
-            .setMaxConnPerRoute(CONCURRENCY)
+            .setPoolConcurrencyPolicy(PoolConcurrencyPolicy.LAX)
+            .setMaxConnPerRoute(CONNECTIONS)
             .build());
 
     HttpHandler(String url) {

@@ -12,7 +12,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Confluent's parallel-consumer, at least once and in order per key. It posts each value and produces the response. */
+/** Confluent's parallel-consumer, in order per key. It posts each value and produces the response. */
 public final class ParallelConsumerPeer {
     /** The buffer also holds the records that wait behind a retry. The default of twice the concurrency would starve the other keys. */
     private static final int BUFFERED_RECORDS = 10_000;
@@ -23,15 +23,17 @@ public final class ParallelConsumerPeer {
 
     private static AutoCloseable start(Job job) {
         var handler = new HttpHandler(job.url());
-        var processor = ParallelStreamProcessor.createEosStreamProcessor(ParallelConsumerOptions.<String, byte[]>builder()
+        var options = ParallelConsumerOptions.<String, byte[]>builder()
                 .consumer(new KafkaConsumer<>(job.consumerConfig(), new StringDeserializer(), new ByteArrayDeserializer()))
                 .producer(new KafkaProducer<>(job.producerConfig(), new StringSerializer(), new ByteArraySerializer()))
-                .ordering(ParallelConsumerOptions.ProcessingOrder.KEY)
-                .commitMode(ParallelConsumerOptions.CommitMode.PERIODIC_CONSUMER_ASYNCHRONOUS)
-                .maxConcurrency(HttpHandler.CONCURRENCY)
-                .messageBufferSize(BUFFERED_RECORDS)
-                .retryDelayProvider(failed -> Duration.ofMillis(Job.RETRY_DELAY_MS))
-                .build());
+                .retryDelayProvider(failed -> Duration.ofMillis(Job.RETRY_DELAY_MS));
+        if (job.concurrency() != null) {
+            options.maxConcurrency(job.concurrency()).messageBufferSize(BUFFERED_RECORDS);
+        }
+        if (job.transactional()) {
+            options.commitMode(ParallelConsumerOptions.CommitMode.PERIODIC_TRANSACTIONAL_PRODUCER);
+        }
+        var processor = ParallelStreamProcessor.createEosStreamProcessor(options.build());
         processor.subscribe(List.of(job.source()));
         processor.pollAndProduce(context -> {
             try {

@@ -92,7 +92,7 @@ public class SpringPeer extends RetryTopicConfigurationSupport {
         var factory = new ConcurrentKafkaListenerContainerFactory<String, byte[]>();
         factory.setConsumerFactory(new DefaultKafkaConsumerFactory<>(config, new StringDeserializer(), new ByteArrayDeserializer()));
         // A listener that keeps the order makes at most one call at a time for each partition.
-        factory.setConcurrency(job.url() == null ? 1 : job.partitions());
+        factory.setConcurrency(job.concurrency() == null ? 1 : job.concurrency());
         // The container pauses and polls once after each failure, by default for 100 ms.
         factory.getContainerProperties().setPollTimeoutWhilePaused(Duration.ZERO);
         return factory;

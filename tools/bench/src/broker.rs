@@ -1,6 +1,7 @@
 //! Finds the process and the log files of the broker that the benchmark started.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Result;
@@ -8,16 +9,19 @@ use redrive_testkit::broker::Broker;
 
 pub(crate) struct LocalBroker {
     pub(crate) pid: u32,
+    /// Reaches the broker with a round trip of 20 ms.
+    pub(crate) proxy: Option<SocketAddr>,
     data: PathBuf,
 }
 
 impl LocalBroker {
     /// Returns `None` if the broker runs in Docker or elsewhere.
-    pub(crate) fn find(broker: &Broker) -> Option<Self> {
+    pub(crate) fn find(broker: &Broker, proxy: Option<SocketAddr>) -> Option<Self> {
         let node = broker.folder.join("node-1");
         let pid = fs::read_to_string(node.join("pid")).ok()?;
         Some(Self {
             pid: pid.trim().parse().ok()?,
+            proxy,
             data: node.join("data"),
         })
     }

@@ -1,15 +1,12 @@
 //! The default concurrency limit beside fixed ones, on a backlog for handlers that have room for any
 //! number of calls.
 
-use std::f64::consts::TAU;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::planned::{Plan, Planned};
+use crate::planned::{Plan, Planned, SIGMA, lognormal};
 use crate::probe::Probes;
 use crate::process::{EMITTED, Measured, Series};
 use crate::report::Figure::{PeakRssMb, RecordsPerSecond, RepeatedCalls};
@@ -19,7 +16,6 @@ use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 use crate::timed_endpoint::TimedEndpoint;
 
 const MEANS: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(200)];
-const SIGMA: f64 = 0.8;
 const FIXED: [u32; 4] = [64, 256, 1_000, 4_000];
 const OPEN_FILES: u32 = 1_024;
 
@@ -40,13 +36,6 @@ enum Limit {
 
 /// One round only: each row is already an average over several seconds.
 pub(crate) fn beside_fixed(stage: &Bench, mut tell: impl FnMut(Table)) -> Result<()> {
-    // The handler runs in this process, and has a socket for each call.
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
-    setrlimit(Resource::Nofile, raised).context("raising the limit on open files")?;
     for mean in MEANS {
         tell(with_mean(stage, mean)?);
     }
@@ -139,14 +128,4 @@ fn start_with_few_files(stage: &Bench, output: &Topic<'_>) -> Result<Measured> {
         .args(redrive.get_args())
         .env("LISTEN", probes.address());
     Measured::start(shell, probes, &stage.folder)
-}
-
-/// The latency of a record, by the Box-Muller transform.
-fn lognormal(mean: Duration, number: u32) -> Duration {
-    let uniform = |draw: u8| {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((number, draw));
-        (f64::from(u32::try_from(hash >> 32).unwrap_or_default()) + 0.5) / 2_f64.powi(32)
-    };
-    let normal = (-2.0 * uniform(0).ln()).sqrt() * (TAU * uniform(1)).cos();
-    mean.mul_f64((SIGMA * normal - SIGMA * SIGMA / 2.0).exp())
 }

@@ -4,12 +4,15 @@
 //! Each broker advertises a delaying proxy for its TLS listener. Replication, loading and checking
 //! use the plaintext listeners, without a delay.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use redrive_testkit::broker::Broker;
 use redrive_testkit::cluster::{CA_FILE, Cluster, TlsListener};
+use redrive_testkit::listener::Listener;
 use redrive_testkit::load::Sender;
 use redrive_testkit::port::free_address;
 use redrive_testkit::{delay, repository_path};
@@ -31,6 +34,19 @@ const PAUSE: Duration = Duration::from_millis(113);
 /// The records that open the connections to all brokers. They are not counted.
 const WARM_UP: u32 = 16;
 const RECORDS_PER_ROUND: u32 = 11;
+
+/// Gives a single broker a second listener behind a delaying proxy. Returns the proxy's address.
+pub(crate) fn add_proxy(broker: &Broker) -> Result<SocketAddr> {
+    let address = free_address();
+    let proxy = delay::proxy(address, ROUND_TRIP).context("starting a proxy")?;
+    broker.add_listener(Listener {
+        name: "DISTANT",
+        protocol: "PLAINTEXT",
+        address,
+        advertised_port: proxy.port(),
+    })?;
+    Ok(proxy)
+}
 
 /// Starts the cluster. The measured programs of the returned stage connect through the proxies.
 pub(crate) fn start(folder: &Path, options: &Options) -> Result<(Cluster, Bench)> {

@@ -39,7 +39,7 @@ pub(crate) fn after_outage(stage: &Bench) -> Result<Table> {
 
 fn run(stage: &Bench, plan: &Plan, outage: Duration) -> Result<Run> {
     let is_down = Arc::new(AtomicBool::new(true));
-    let url = failing_endpoint::start(stage, {
+    let server = failing_endpoint::start(stage, {
         let is_down = Arc::clone(&is_down);
         move |_, _| {
             let is_down = is_down.load(Ordering::Relaxed);
@@ -49,7 +49,7 @@ fn run(stage: &Bench, plan: &Plan, outage: Duration) -> Result<Run> {
     let source = stage.topic(PARTITIONS)?;
     let output = stage.topic(PARTITIONS)?;
     let shape = Shape {
-        url: Some(url),
+        url: Some(server.url.clone()),
         ..Shape::default()
     };
     stage.declare(&source, &output, &shape)?;
@@ -70,7 +70,7 @@ fn run(stage: &Bench, plan: &Plan, outage: Duration) -> Result<Run> {
         (PeakRssMb, process.megabytes("VmHWM:")?),
     ]);
     process.end()?;
-    let flaws = plan.flaws(stage, &output)?;
+    let flaws = plan.flaws(stage, &output, plan.records.len())?;
     // Up to 0.5.0, key order is not the default.
     if stage.build() == Build::Own {
         flaws.ensure_none()?;

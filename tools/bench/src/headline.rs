@@ -1,32 +1,22 @@
-//! redrive beside Kafka Streams, Spring Kafka and parallel-consumer, on jobs other than the
+//! redrive beside Kafka Streams and Spring Kafka, on jobs other than the
 //! [main one](crate::main_job).
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use crate::bare::TWO;
 use crate::load::{self, Guard};
-use crate::peer::Peer::{ParallelConsumer, Spring, Streams};
-use crate::planned::{FAST, Plan};
-use crate::process::Measured;
-use crate::report::Figure::{CpuSecondsPerMillion, RecordsPerSecond};
-use crate::report::Wanted::{AtLeast, AtMost};
-use crate::report::{Figure, Run, Table, Wanted};
-use crate::stage::{Bench, PARTITIONS, Shape, Topic};
-use crate::tail;
-use crate::throughput::{DEFAULTS, LOOP_GOAL, UNCOMPRESSED, UNORDERED};
-use crate::timed_endpoint::{CONCURRENCY, TimedEndpoint};
+use crate::peer::Peer::{Spring, Streams};
+use crate::report::Figure::RecordsPerSecond;
+use crate::report::Table;
+use crate::report::Wanted::AtLeast;
+use crate::stage::{Bench, Shape};
+use crate::throughput::{LOOP_GOAL, UNCOMPRESSED, UNORDERED};
 use crate::value::Values;
 use crate::work::Program::{Loop, Peer, Redrive};
 use crate::work::{self, Work};
 
 const STREAMS: &str = "Streams defaults";
 const SPRING: &str = "Spring";
-const PARALLEL: &str = "parallel-consumer";
-
-const HTTP_GOALS: [(Figure, Wanted); 2] = [
-    (RecordsPerSecond, AtLeast(1.0)),
-    (CpuSecondsPerMillion, AtMost(0.333)),
-];
 
 pub(crate) fn none_fails(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!(
@@ -108,60 +98,6 @@ pub(crate) fn compressed(stage: &Bench) -> Result<Table> {
     table.ratio(FAILING, STREAMS_FAILING, goal.as_slice());
     table.ratio(GZIP, STREAMS_GZIP, &[]);
     Ok(table)
-}
-
-pub(crate) fn with_tail(stage: &Bench) -> Result<Table> {
-    let slow = stage.duration(tail::SLOW);
-    // Enough for two slow calls in sequence.
-    let plan: Plan = (0..stage.count(30_000))
-        .map(|number| tail::with_tail(number, slow))
-        .collect();
-    let mut table = Table::new(format!(
-        "Peers: HTTP calls of {FAST:?}, 1 in {} of {slow:?}, {} records, {CONCURRENCY} at a time",
-        tail::SLOW_EVERY,
-        plan.count()
-    ));
-    let source = plan.source(stage, PARTITIONS, "none")?;
-    for name in stage.turns([DEFAULTS, PARALLEL]) {
-        let run = || run_tail(stage, name, &plan, &source).context(name);
-        match name {
-            _ if stage.skips(name) => {}
-            PARALLEL => table.add(
-                name,
-                ParallelConsumer.warmed(stage, &Shape::default(), run)?,
-            ),
-            _ => table.add(name, run()?),
-        }
-    }
-    table.ratio(DEFAULTS, PARALLEL, &HTTP_GOALS);
-    Ok(table)
-}
-
-fn run_tail(stage: &Bench, row: &str, plan: &Plan, source: &Topic<'_>) -> Result<Run> {
-    let endpoint = TimedEndpoint::start(stage)?;
-    let output = stage.topic(PARTITIONS)?;
-    let shape = Shape {
-        timeout: None,
-        ..endpoint.shape()
-    };
-    // The wait for the last slow call is the same for every program, so the measurement ends before it.
-    let measure = |process: &mut Measured| -> Result<Run> {
-        let run = process.work(plan.count() / 20 * 19)?;
-        endpoint.drain(process, plan)?;
-        Ok(run)
-    };
-    let mut run = if row == PARALLEL {
-        ParallelConsumer.run(stage, [source, &output], &shape, measure)?
-    } else {
-        stage.declare(source, &output, &shape)?;
-        let mut process = stage.redrive(&output)?;
-        let run = measure(&mut process)?;
-        process.end()?;
-        run
-    };
-    run.extend(stage.bytes_per_record(&[&output], plan.count())?);
-    endpoint.check(stage, plan, &output)?;
-    Ok(run)
 }
 
 fn add_uncompressed_ratios(table: &mut Table, row: &str) {

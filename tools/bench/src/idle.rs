@@ -14,10 +14,12 @@ use redrive_testkit::load::Sender;
 use crate::endpoint::Endpoint;
 use crate::load;
 use crate::process::{EMITTED, Measured, Sample, TASKS, now};
-use crate::report::Figure::{IdleCpuPercent, IdleRssMb, RequestsPerSecond, Sockets, Threads};
+use crate::report::Figure::{
+    IdleCpuPercent, IdleRssMb, KilobytesPerSecond, RequestsPerSecond, Sockets, Threads,
+};
 use crate::report::Wanted::AtMost;
 use crate::report::{Figure, Run, Table};
-use crate::request_counter::RequestCounter;
+use crate::request_counter::{RequestCounter, Traffic};
 use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 use crate::{check, found};
 
@@ -31,7 +33,7 @@ pub(crate) const ROUND: Duration = Duration::from_secs(6);
 
 pub(crate) fn cpu(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!(
-        "Idle: pipelines in one process, each with {PARTITIONS} partitions, 1 tier and an HTTP handler"
+        "Idle: pipelines in one process, each with {PARTITIONS} partitions, 3 tiers and an HTTP handler"
     ));
     let endpoint = Endpoint::start(stage)?;
     let pipelines = stage.count(PIPELINES).max(2);
@@ -63,6 +65,7 @@ pub(crate) fn cpu(stage: &Bench) -> Result<Table> {
     }
     if let Some([many, one]) = processes.values().next() {
         table.want(&many.name, &[(IdleCpuPercent, AtMost(15.0))]);
+        table.want(&one.name, &[(KilobytesPerSecond, AtMost(6.0))]);
         table.ratio(&many.name, &one.name, &[]);
     }
     table.want(
@@ -104,7 +107,7 @@ struct Idle<'a> {
 
 struct RoundStart {
     sample: Sample,
-    requests: Option<u32>,
+    traffic: Option<Traffic>,
 }
 
 impl<'a> Idle<'a> {
@@ -118,6 +121,7 @@ impl<'a> Idle<'a> {
         };
         let shape = Shape {
             url: Some(endpoint.url.clone()),
+            tiers: ["5s", "1m", "10m"].map(String::from).into(),
             proxy: counter.as_ref().map(|counter| counter.address),
             ..Shape::default()
         };
@@ -137,17 +141,22 @@ impl<'a> Idle<'a> {
     fn begin_round(&mut self) -> Result<RoundStart> {
         Ok(RoundStart {
             sample: self.process.sample()?,
-            requests: self.counter.as_ref().map(RequestCounter::requests),
+            traffic: self.counter.as_ref().map(RequestCounter::traffic),
         })
     }
 
     fn end_round(&mut self, start: &RoundStart) -> Result<Run> {
         let mut run = since(&mut self.process, &start.sample)?;
-        if let (Some(counter), Some(before)) = (&self.counter, start.requests) {
+        if let (Some(counter), Some(before)) = (&self.counter, start.traffic) {
             let seconds = (now() - start.sample.at).as_secs_f64();
+            let after = counter.traffic();
             run.insert(
                 RequestsPerSecond,
-                f64::from(counter.requests() - before) / seconds,
+                (after.requests - before.requests) / seconds,
+            );
+            run.insert(
+                KilobytesPerSecond,
+                (after.bytes - before.bytes) / seconds / 1e3,
             );
         }
         Ok(run)

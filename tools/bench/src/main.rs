@@ -42,6 +42,7 @@ mod request_counter;
 mod restore;
 mod scale;
 mod scenarios;
+mod server;
 mod sources;
 mod stage;
 mod strict;
@@ -53,7 +54,6 @@ mod timed_endpoint;
 mod tool;
 mod value;
 mod work;
-mod zipf;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,8 +62,10 @@ use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
 use redrive_testkit::broker::Broker;
 use redrive_testkit::{found, probe};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::broker::LocalBroker;
+use crate::main_job::Form;
 use crate::report::Table;
 use crate::stage::{Bench, CommitOrder};
 use crate::value::Values;
@@ -76,18 +78,18 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser, Debug)]
 #[command(args_override_self = true)]
 struct Options {
-    /// What is measured. The default is all but w1, w2 and w4, whose main rows others have too.
+    /// What is measured. The default is all but main-job-short, w1, w2 and w4, whose main rows others have too.
     parts: Vec<Part>,
     /// Records of W1. Other loads are parts of it, and timed runs are shorter with fewer.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=20_000_000))]
     records: u32,
-    /// Durations and record counts of http-latency, instructions, tail, peers-tail, hot-key, drain, zipf, idle, sources-at-rest, concurrency and memory, in percent. The targets assume 100.
+    /// Durations and record counts of main-job, http-latency, instructions, tail, hot-key, drain, idle, sources-at-rest, concurrency and memory, in percent. The targets assume 100.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100))]
     size: u32,
     /// Runs each benchmark with these kinds of value. The default is json, and all for peers-defaults.
     #[arg(long, value_delimiter = ',')]
     values: Vec<Values>,
-    /// In `interfaces`, and where programs take turns on one source, runs only the rows whose names contain one of these.
+    /// In `interfaces` and `main-job`, and where programs take turns on one source, runs only the rows whose names contain one of these.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// redrive's `workers.commit-order`, instead of the default.
@@ -121,10 +123,12 @@ struct Options {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// `main-job`, `http-limit` and all four `peers-` benchmarks.
+    /// `main-job`, `http-limit` and all three `peers-` benchmarks.
     Headline,
-    /// HTTP calls with key order and an output, without and with 10% failures, beside Spring Kafka and parallel-consumer.
+    /// HTTP calls with key order, retries and an output, in ten cases, beside Spring Kafka and parallel-consumer.
     MainJob,
+    /// Only the cases and peers of `main-job` that have a target.
+    MainJobShort,
     /// A backlog to nginx, beside wrk and with tenants, the offset guard or batches.
     HttpLimit,
     /// The latency to that handler at 100 records per second.
@@ -135,8 +139,6 @@ enum Part {
     PeersW2,
     /// Beside Kafka Streams: W1 and W2 with the defaults of both, and W1 with gzip.
     PeersDefaults,
-    /// HTTP calls of 10 ms with a slow tail, beside parallel-consumer.
-    PeersTail,
     /// Instructions and allocations per record, counted by callgrind: the engine alone, passthrough and HTTP.
     Instructions,
     /// `redrive test` with a 24-hour schedule. Needs no broker.
@@ -171,8 +173,6 @@ enum Part {
     HotKey,
     /// The CPU time for 100,000 records that arrive during an outage, with repeated and with distinct keys.
     Drain,
-    /// Throughput with Zipf-distributed keys.
-    Zipf,
     /// Peak RSS with a memory budget and a backlog of large records.
     Memory,
     /// Three brokers with three replicas and TLS, at a round trip of 20 ms. Always starts its own cluster.
@@ -236,13 +236,12 @@ enum Part {
 }
 
 impl Part {
-    const HEADLINE: [Self; 6] = [
+    const HEADLINE: [Self; 5] = [
         Self::MainJob,
         Self::HttpLimit,
         Self::PeersW1,
         Self::PeersW2,
         Self::PeersDefaults,
-        Self::PeersTail,
     ];
 
     /// The parts to run for those named on the command line.
@@ -264,7 +263,7 @@ impl Part {
     /// Whether it runs if no part is named. `peers-w1` and `peers-w2` have the main rows of W1
     /// and W2, and `batches` has that of W4.
     const fn is_default(self) -> bool {
-        !matches!(self, Self::W1 | Self::W2 | Self::W4)
+        !matches!(self, Self::MainJobShort | Self::W1 | Self::W2 | Self::W4)
     }
 
     /// Whether the results depend on the speed of the shared broker.
@@ -317,6 +316,13 @@ fn run(options: &Options) -> Result<()> {
         .prefix("redrive-bench-")
         .tempdir()
         .context("making a folder")?;
+    // The handlers run in this process, and have a socket for each call.
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    setrlimit(Resource::Nofile, raised).context("raising the limit on open files")?;
     let parts = Part::expand(&options.parts);
     let broker;
     let (bootstrap, local) = match &options.bootstrap {
@@ -324,7 +330,11 @@ fn run(options: &Options) -> Result<()> {
         None if parts == [Part::Scenarios] => ("", None),
         None => {
             broker = Broker::start(folder.path().join("kafka"), false)?;
-            (broker.bootstrap.as_str(), LocalBroker::find(&broker))
+            let has_main_job =
+                parts.contains(&Part::MainJob) || parts.contains(&Part::MainJobShort);
+            let proxy = has_main_job.then(|| distant::add_proxy(&broker));
+            let local = LocalBroker::find(&broker, proxy.transpose()?);
+            (broker.bootstrap.as_str(), local)
         }
     };
     let mut stage = Bench::new(bootstrap, folder.path(), options)?;
@@ -383,7 +393,8 @@ fn measure(
     match part {
         // Its members are in the list.
         Part::Headline => {}
-        Part::MainJob => tell(main_job::beside_peers(stage)?),
+        Part::MainJob => main_job::beside_peers(stage, Form::Full, tell)?,
+        Part::MainJobShort => main_job::beside_peers(stage, Form::Short, tell)?,
         Part::HttpLimit => tell(http_limit::throughput(stage)?),
         Part::HttpLatency => tell(http_limit::latency(stage)?),
         Part::Instructions => tell(instructions::per_record(stage)?),
@@ -392,7 +403,6 @@ fn measure(
         Part::PeersW1 => tell(headline::none_fails(stage)?),
         Part::PeersW2 => tell(headline::tenth_fails(stage)?),
         Part::PeersDefaults => tell(headline::compressed(stage)?),
-        Part::PeersTail => tell(headline::with_tail(stage)?),
         Part::W1 => tell(throughput::none_fails(stage)?),
         Part::W2 => tell(throughput::retried(
             stage,
@@ -414,7 +424,6 @@ fn measure(
         }
         Part::HotKey => tell(hot_key::delay(stage)?),
         Part::Drain => tell(drain::after_outage(stage)?),
-        Part::Zipf => tell(zipf::throughput(stage)?),
         Part::Memory => tell(memory::peak_rss(stage)?),
         Part::Distant => {
             let (_cluster, mut far) = distant::start(&stage.folder, options)?;

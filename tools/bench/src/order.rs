@@ -65,11 +65,11 @@ fn overtaken_cases(stage: &Bench) -> Result<Table> {
     ));
     let plan = Plan::cycling(cases + overtaken, cases);
     let source = plan.source(stage, PARTITIONS, "none")?;
-    let url = failing_endpoint::start(stage, move |number, _| {
+    let server = failing_endpoint::start(stage, move |number, _| {
         (number < cases).then_some(StatusCode::UNPROCESSABLE_ENTITY)
     })?;
     for (order, guard) in stage.turns(ORDERS) {
-        let output = declare(stage, &source, &url, guard)?;
+        let output = declare(stage, &source, &server.url, guard)?;
         let mut process = stage.redrive(&output)?;
         process.until(DEAD, cases)?;
         process.until(EMITTED, overtaken)?;
@@ -111,7 +111,7 @@ fn compare(
     let plan = Plan::cycling(records, keys);
     let source = plan.source(stage, PARTITIONS, "none")?;
     let failures = u32::try_from((0..records).filter(|number| fails_once(*number)).count())?;
-    let url = failing_endpoint::start(stage, move |number, headers| {
+    let server = failing_endpoint::start(stage, move |number, headers| {
         let is_first = || {
             headers
                 .get("redrive-attempt")
@@ -120,7 +120,7 @@ fn compare(
         (fails_once(number) && is_first()).then_some(StatusCode::INTERNAL_SERVER_ERROR)
     })?;
     for (order, guard) in stage.turns(ORDERS) {
-        let output = declare(stage, &source, &url, guard)?;
+        let output = declare(stage, &source, &server.url, guard)?;
         let mut process = stage.redrive(&output)?;
         let first = process.before_first_fate()?;
         let measured = process.until(EMITTED, records - failures)?;

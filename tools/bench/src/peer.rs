@@ -31,6 +31,14 @@ pub(crate) enum Peer {
     ParallelConsumer,
 }
 
+/// The settings that the main job varies.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Settings {
+    /// The most calls in flight. With `None`, the peer keeps all of its defaults.
+    pub(crate) concurrency: Option<u32>,
+    pub(crate) is_transactional: bool,
+}
+
 /// The JVMs that wait for their next run.
 pub(crate) struct Jvms {
     /// The value of `--cold-jvm`.
@@ -100,11 +108,16 @@ impl Peer {
         measure: impl FnOnce(&mut Measured) -> Result<Run>,
     ) -> Result<Run> {
         let retry = retry_topic(source, output);
-        let partitions = source.partitions.to_string();
+        let proxy = shape.proxy.map(|proxy| proxy.to_string());
+        let concurrency = shape.peer.concurrency.map(|calls| calls.to_string());
         let job: String = [
-            ("bootstrap", Some(stage.bootstrap.as_str())),
+            ("bootstrap", proxy.as_deref().or(Some(&stage.bootstrap))),
             ("source", Some(source.name.as_str())),
-            ("partitions", Some(partitions.as_str())),
+            ("concurrency", concurrency.as_deref()),
+            (
+                "transactional",
+                shape.peer.is_transactional.then_some("true"),
+            ),
             ("output", Some(output.name.as_str())),
             ("retry", Some(retry.as_str())),
             ("failing", shape.failing),
@@ -117,6 +130,7 @@ impl Peer {
         let idle = stage.jvms.idle.borrow_mut().remove(&self);
         let mut jvm = idle.map_or_else(|| self.start_jvm(stage), Ok)?;
         jvm.reset_cpu()?;
+        jvm.reset_peak_rss()?;
         jvm.request("POST /start", &job)?;
         let run = measure(&mut jvm)?;
         jvm.request("POST /stop", "")?;

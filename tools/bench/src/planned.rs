@@ -2,9 +2,12 @@
 //! their handler call.
 
 use std::collections::{HashMap, HashSet};
+use std::f64::consts::TAU;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::{Header, Message, OwnedHeaders};
@@ -20,6 +23,9 @@ use crate::value::Values;
 
 /// The latency of an ordinary call.
 pub(crate) const FAST: Duration = Duration::from_millis(10);
+
+/// The spread of [`lognormal`]. The 99th percentile is then 4.7 times the mean.
+pub(crate) const SIGMA: f64 = 0.8;
 
 /// One record. Its number is its index in [`Plan::records`].
 #[derive(Clone, Copy)]
@@ -124,11 +130,11 @@ impl Plan {
 
     /// Checks that the output has each record once, unchanged and in its key's order.
     pub(crate) fn check(&self, stage: &Bench, output: &Topic<'_>) -> Result<()> {
-        self.flaws(stage, output)?.ensure_none()
+        self.flaws(stage, output, self.records.len())?.ensure_none()
     }
 
-    /// Reads the output. Fails if a record is missing or changed.
-    pub(crate) fn flaws(&self, stage: &Bench, output: &Topic<'_>) -> Result<Flaws> {
+    /// Reads the output to its end. Fails if it has fewer than `wanted` records, or a changed one.
+    pub(crate) fn flaws(&self, stage: &Bench, output: &Topic<'_>, wanted: usize) -> Result<Flaws> {
         let mut config = found::reader_config(&stage.bootstrap, Isolation::Committed);
         // The client decompresses a whole fetch at once, and padded values compress very well.
         config.set(
@@ -144,7 +150,6 @@ impl Plan {
         let mut latest = HashMap::new();
         let mut seen = HashSet::new();
         let mut flaws = Flaws::default();
-        let wanted = self.records.len();
         // The last commit marker may still be in flight at the first EOF.
         while !open.is_empty() || seen.len() < wanted {
             let polled = reader.poll(TIMEOUT / 4);
@@ -163,7 +168,7 @@ impl Plan {
                 record.key() == Some(&key) && record.payload() == Some(&value),
                 "record {number} has a changed key or value"
             );
-            let latest = latest.entry(key).or_insert(number);
+            let latest = latest.entry(self.record(number)?.key).or_insert(number);
             if !seen.insert(number) {
                 flaws.repeated += 1;
             } else if number < *latest {
@@ -172,7 +177,41 @@ impl Plan {
                 *latest = number;
             }
         }
+        let is_skipped = |(record, number): &(&Planned, u32)| {
+            latest.get(&record.key) > Some(number) && !seen.contains(number)
+        };
+        let skipped = self.records.iter().zip(0..).filter(is_skipped);
+        flaws.out_of_order += u32::try_from(skipped.count())?;
         Ok(flaws)
+    }
+
+    /// Sends the records from `first` on, and returns the numbers of the [`FAST`] ones with the
+    /// milliseconds until their outputs. The time counts from the scheduled send, to avoid coordinated omission.
+    pub(crate) fn latencies(
+        &self,
+        sender: &Sender,
+        source: &str,
+        reader: &BaseConsumer,
+        first: u32,
+        apart: Duration,
+    ) -> Result<Vec<(u32, f64)>> {
+        let begun = now();
+        let scheduled = |number: u32| begun + apart * number.saturating_sub(first);
+        let arrivals = thread::scope(|scope| {
+            let sending = scope.spawn(|| {
+                (first..self.count()).try_for_each(|number| {
+                    thread::sleep(scheduled(number).saturating_duration_since(now()));
+                    self.send(sender, source, number)
+                })
+            });
+            let arrivals = arrivals(self, reader, |record| record.latency == FAST);
+            let sent = sending.join();
+            sent.map_err(|_| anyhow!("the sender panicked"))??;
+            arrivals
+        })?;
+        let millis =
+            |(number, at): (u32, Instant)| (number, (at - scheduled(number)).as_secs_f64() * 1e3);
+        Ok(arrivals.into_iter().map(millis).collect())
     }
 
     fn key_and_value(&self, number: u32) -> Result<(Vec<u8>, Vec<u8>)> {
@@ -186,11 +225,11 @@ impl Plan {
     }
 }
 
-/// Counts of the wrong records in a complete output.
+/// Counts of the wrong records in an output.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Flaws {
     repeated: u32,
-    /// Records that follow a later record of their key.
+    /// Records that follow a later record of their key, or are missing before one.
     out_of_order: u32,
 }
 
@@ -252,4 +291,14 @@ pub(crate) fn arrivals(
         }
     }
     Ok(arrivals)
+}
+
+/// The latency of a record, by the Box-Muller transform.
+pub(crate) fn lognormal(mean: Duration, number: u32) -> Duration {
+    let uniform = |draw: u8| {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((number, draw));
+        (f64::from(u32::try_from(hash >> 32).unwrap_or_default()) + 0.5) / 2_f64.powi(32)
+    };
+    let normal = (-2.0 * uniform(0).ln()).sqrt() * (TAU * uniform(1)).cos();
+    mean.mul_f64((SIGMA * normal - SIGMA * SIGMA / 2.0).exp())
 }

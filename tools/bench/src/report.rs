@@ -13,6 +13,7 @@ use crate::stage::Build;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Figure {
     Seconds,
+    Concurrency,
     RecordsPerSecond,
     CpuSecondsPerMillion,
     BrokerCpuSecondsPerMillion,
@@ -41,6 +42,7 @@ pub(crate) enum Figure {
     Threads,
     Sockets,
     RequestsPerSecond,
+    KilobytesPerSecond,
     Topics,
     LateTimeouts,
     RepeatedCalls,
@@ -53,6 +55,7 @@ impl Figure {
     const fn heading(self) -> (&'static str, usize) {
         match self {
             Self::Seconds => ("seconds", 2),
+            Self::Concurrency => ("concurrency", 0),
             Self::RecordsPerSecond => ("records/s", 0),
             Self::CpuSecondsPerMillion => ("CPU s/million", 2),
             Self::BrokerCpuSecondsPerMillion => ("broker CPU s/million", 2),
@@ -81,6 +84,7 @@ impl Figure {
             Self::Threads => ("threads", 0),
             Self::Sockets => ("sockets", 0),
             Self::RequestsPerSecond => ("Kafka requests/s", 1),
+            Self::KilobytesPerSecond => ("Kafka kB/s", 1),
             Self::Topics => ("own topics", 0),
             Self::LateTimeouts => ("timeouts after 10 s", 0),
             Self::RepeatedCalls => ("repeated calls", 0),
@@ -274,7 +278,12 @@ impl Table {
         self.want(&name, goals);
     }
 
-    fn runs(&self, name: &str) -> &[Run] {
+    /// Zero if the row or the figure is missing.
+    pub(crate) fn median(&self, row: &str, figure: Figure) -> f64 {
+        medians(self.runs(row)).remove(&figure).unwrap_or_default()
+    }
+
+    pub(crate) fn runs(&self, name: &str) -> &[Run] {
         self.rows
             .iter()
             .find(|row| row.name == name)

@@ -1,9 +1,8 @@
-//! A proxy that counts the requests that one process sends to a single broker.
+//! A proxy that counts the requests and bytes that one process exchanges with a single broker.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use redrive_testkit::wire::{Redirects, read_frame, write_frame};
@@ -11,24 +10,37 @@ use redrive_testkit::wire::{Redirects, read_frame, write_frame};
 /// Forwards connections until this process exits.
 pub(crate) struct RequestCounter {
     pub(crate) address: SocketAddr,
-    requests: Arc<AtomicU32>,
+    traffic: Arc<Mutex<Traffic>>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Traffic {
+    pub(crate) requests: f64,
+    /// In both directions, without the headers of TCP.
+    pub(crate) bytes: f64,
 }
 
 impl RequestCounter {
     pub(crate) fn start(broker: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind((broker.ip(), 0))?;
         let address = listener.local_addr()?;
-        let requests = Arc::<AtomicU32>::default();
-        let counted = Arc::clone(&requests);
+        let traffic = Arc::<Mutex<Traffic>>::default();
+        let counted = Arc::clone(&traffic);
+        let count = move |frame: &[u8], requests: f64| {
+            let mut traffic = counted.lock().unwrap_or_else(PoisonError::into_inner);
+            traffic.requests += requests;
+            traffic.bytes += u32::try_from(frame.len()).map_or(f64::INFINITY, f64::from);
+        };
         let connect = move |client: TcpStream| {
             let server = TcpStream::connect(broker)?;
-            let counted = Arc::clone(&counted);
-            forward(&client, &server, move |_| {
-                counted.fetch_add(1, Ordering::Relaxed);
-            })?;
+            let [count_request, count_response] = [count.clone(), count.clone()];
+            forward(&client, &server, move |request| count_request(request, 1.0))?;
             let mut redirects = Redirects::default();
             redirects.add(broker, address);
-            forward(&server, &client, move |response| redirects.apply(response))
+            forward(&server, &client, move |response| {
+                count_response(response, 0.0);
+                redirects.apply(response);
+            })
         };
         // After an error the client sees a closed connection.
         thread::spawn(move || {
@@ -36,11 +48,11 @@ impl RequestCounter {
                 let _ = client.and_then(&connect);
             }
         });
-        Ok(Self { address, requests })
+        Ok(Self { address, traffic })
     }
 
-    pub(crate) fn requests(&self) -> u32 {
-        self.requests.load(Ordering::Relaxed)
+    pub(crate) fn traffic(&self) -> Traffic {
+        *self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

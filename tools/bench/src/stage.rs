@@ -20,7 +20,7 @@ use crate::Options;
 use crate::broker::LocalBroker;
 use crate::found;
 use crate::load::{self, Guard, VERSION};
-use crate::peer::Jvms;
+use crate::peer::{Jvms, Settings};
 use crate::probe::Probes;
 use crate::process::{Measured, now};
 use crate::report::Figure;
@@ -131,6 +131,7 @@ pub(crate) struct Shape {
     pub(crate) has_output: bool,
     /// Replaces the bootstrap servers.
     pub(crate) proxy: Option<SocketAddr>,
+    pub(crate) peer: Settings,
     /// Further keys of the pipeline, as TOML.
     pub(crate) keys: String,
 }
@@ -154,6 +155,7 @@ impl Default for Shape {
             has_sources: false,
             has_output: true,
             proxy: None,
+            peer: Settings::default(),
             keys: String::new(),
         }
     }

@@ -3,14 +3,13 @@
 //! The number of slow calls in flight builds up for the duration of one slow call. Each case is
 //! therefore one run with a warm-up of that length, and its rounds are consecutive intervals.
 
-use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use redrive_testkit::load::Sender;
 
 use crate::found::{self, Isolation};
-use crate::planned::{self, FAST, Plan, Planned};
+use crate::planned::{FAST, Plan, Planned};
 use crate::process::{EMITTED, Sample, TASKS, now};
 use crate::report::Figure::{MeanCallMs, P99Ms, RecordsPerSecond};
 use crate::report::Wanted::{AtLeast, AtMost};
@@ -18,8 +17,8 @@ use crate::report::{Run, Table, percentiles};
 use crate::stage::{Bench, CommitOrder, PARTITIONS, Shape};
 use crate::timed_endpoint::{CONCURRENCY, Call, TimedEndpoint};
 
-pub(crate) const SLOW_EVERY: u32 = 1_000;
-pub(crate) const SLOW: Duration = Duration::from_secs(3);
+const SLOW_EVERY: u32 = 1_000;
+const SLOW: Duration = Duration::from_secs(3);
 const VERY_SLOW: Duration = Duration::from_secs(30);
 
 /// The length of a round at half load. It has at least 2,400 records.
@@ -153,23 +152,7 @@ fn run_at_half_load(stage: &Bench, table: &mut Table, slow: Duration) -> Result<
     let reader = found::reader(&stage.bootstrap, &[&output.name], Isolation::Committed)?;
     process.until(TASKS, PARTITIONS)?;
 
-    // Latency counts from the scheduled send time, to avoid coordinated omission.
-    let begun = now();
-    let topic = source.name.as_str();
-    let scheduled = |number: u32| begun + apart * number;
-    let arrivals = thread::scope(|scope| {
-        let sending = scope.spawn(|| {
-            (0..plan.count()).try_for_each(|number| {
-                thread::sleep(scheduled(number).saturating_duration_since(now()));
-                plan.send(&sender, topic, number)
-            })
-        });
-        let arrivals = planned::arrivals(&plan, &reader, |record| record.latency == FAST);
-        sending
-            .join()
-            .map_err(|_| anyhow!("the sender panicked"))??;
-        arrivals
-    })?;
+    let latencies = plan.latencies(&sender, &source.name, &reader, 0, apart)?;
     endpoint.finish(stage, process, &plan, &output)?;
 
     let rate = 1.0 / apart.as_secs_f64();
@@ -178,10 +161,10 @@ fn run_at_half_load(stage: &Bench, table: &mut Table, slow: Duration) -> Result<
     for (name, first) in [(&without, first_without), (&with, first_with)] {
         for index in 0..stage.rounds {
             let numbers = first + round * index..first + round * (index + 1);
-            let times = arrivals
+            let times = latencies
                 .iter()
                 .filter(|(number, _)| numbers.contains(number))
-                .map(|(number, at)| (*at - scheduled(*number)).as_secs_f64() * 1e3);
+                .map(|(_, millis)| *millis);
             table.add(name, percentiles(times.collect()));
         }
     }
@@ -189,7 +172,7 @@ fn run_at_half_load(stage: &Bench, table: &mut Table, slow: Duration) -> Result<
     Ok(())
 }
 
-pub(crate) fn with_tail(number: u32, slow: Duration) -> Planned {
+fn with_tail(number: u32, slow: Duration) -> Planned {
     let is_slow = (number + 1).is_multiple_of(SLOW_EVERY);
     Planned {
         key: number,

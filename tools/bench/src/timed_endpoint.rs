@@ -5,29 +5,26 @@ use std::ops::Range;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::routing::post;
-use axum::serve::ListenerExt;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio::task::JoinHandle;
 
 use crate::planned::{self, Plan};
 use crate::process::{EMITTED, Measured, now};
+use crate::server::Server;
 use crate::stage::{Bench, Shape, Topic};
 
-/// The most calls in flight of redrive, its peers and the bare loops, unless a benchmark says otherwise.
+/// The most calls in flight of redrive and the bare loops, unless a benchmark says otherwise.
 pub(crate) const CONCURRENCY: u32 = 64;
 
-/// A handler for one run. It stops accepting connections on drop.
+/// A handler for one run.
 pub(crate) struct TimedEndpoint {
-    url: String,
+    server: Server,
     /// Has no permits. Closing it ends all delays.
     delays: Arc<Semaphore>,
     calls: mpsc::Receiver<Call>,
-    server: JoinHandle<std::io::Result<()>>,
 }
 
 /// A completed call.
@@ -38,11 +35,6 @@ pub(crate) struct Call {
 
 impl TimedEndpoint {
     pub(crate) fn start(stage: &Bench) -> Result<Self> {
-        let listener = stage
-            .runtime
-            .block_on(TcpListener::bind("127.0.0.1:0"))
-            .context("listening")?;
-        let url = format!("http://{}/", listener.local_addr()?);
         let (completed, calls) = mpsc::channel();
         let delays = Arc::new(Semaphore::new(0));
         let delay = Arc::clone(&delays);
@@ -61,22 +53,17 @@ impl TimedEndpoint {
             });
             (StatusCode::OK, body)
         });
-        let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
-        let server = stage
-            .runtime
-            .spawn(axum::serve(listener, echo).into_future());
         Ok(Self {
-            url,
+            server: Server::start(stage, echo)?,
             delays,
             calls,
-            server,
         })
     }
 
     /// A topology that calls this handler.
     pub(crate) fn shape(&self) -> Shape {
         Shape {
-            url: Some(self.url.clone()),
+            url: Some(self.server.url.clone()),
             timeout: Some("60s"),
             ..Shape::default()
         }
@@ -112,11 +99,5 @@ impl TimedEndpoint {
             plan.count()
         );
         Ok(calls)
-    }
-}
-
-impl Drop for TimedEndpoint {
-    fn drop(&mut self) {
-        self.server.abort();
     }
 }
