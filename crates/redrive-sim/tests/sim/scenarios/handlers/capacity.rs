@@ -67,7 +67,8 @@ fn mean_bounds(row: Scenario) -> Option<(f64, f64)> {
         (1, Who::Capacity(4), 500) if row.how == How::RetryAfter => Some((0.95, 10.5)),
         (3, Who::Capacity(1), _) => Some((0.64, 32.0)),
         (3, Who::Capacity(4), _) => Some((0.87, 8.0)),
-        (3, Who::Capacity(16), 1_000) => Some((0.93, 5.0)),
+        // Several workers start with one call each, and need about 10 s to reach this capacity.
+        (3, Who::Capacity(16), 1_000) => Some((0.9, 7.0)),
         _ => None,
     }
 }
