@@ -42,8 +42,10 @@ const FLAT: f64 = 1.1;
 /// If the first late round comes at this limit or before, the calls of peers have queued from the start.
 const EARLY_LIMIT: f64 = 16.0;
 
-/// A worker that is busy itself adds up to this much to the latency.
+/// A worker that is busy itself adds up to the first to the latency, or the second for each call in flight.
+/// The second applies up to twice the unloaded latency, so a very fast handler's queue stays short too.
 const SLACK: Duration = Duration::from_millis(8);
+const SLACK_PER_CALL: Duration = Duration::from_micros(100);
 
 /// Each further round on time grows the limit by this much more, until it doubles.
 const STEP: f64 = 0.125;
@@ -334,7 +336,8 @@ impl Capacity {
 
     fn tolerated(&self, tolerance: f64) -> Duration {
         let unloaded = self.unloaded.value;
-        let tolerated = unloaded.mul_f64(tolerance).max(unloaded + SLACK);
+        let slack = SLACK_PER_CALL.mul_f64(self.limit).min(unloaded * 2);
+        let tolerated = unloaded.mul_f64(tolerance).max(unloaded + slack.max(SLACK));
         tolerated.min((unloaded + self.timeout) / 2)
     }
 

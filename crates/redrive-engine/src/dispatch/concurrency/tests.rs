@@ -426,6 +426,13 @@ fn a_limit_stays_near_a_small_capacity_and_names_it() {
 }
 
 #[test]
+fn a_handler_with_20000_calls_per_second_queues_for_at_most_three_times_its_work() {
+    let run = Clients::with_defaults(1).run(10, queueing(400, |_| 20));
+    let limit = run.limits[0].calls;
+    assert!((800..=1_600).contains(&limit), "{limit}");
+}
+
+#[test]
 fn a_429_keeps_the_limit_from_passing_64_and_a_rare_503_does_not() {
     let most_beside = |failure| {
         let mut random = Random::new(1);
