@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -30,10 +31,12 @@ use redrive_telemetry::span::{CallKind, Span, Tracer};
 pub(crate) mod batch;
 pub(crate) mod execution;
 mod http_thread;
+mod http_threads;
 mod job;
 
 use execution::{Execution, Recorder};
-use http_thread::HttpThread;
+use http_thread::ThreadSetup;
+use http_threads::HttpThreads;
 
 /// A worker's handler and its calls in flight.
 #[derive(Debug)]
@@ -54,8 +57,9 @@ pub(crate) struct HandlerCalls {
 pub(crate) enum RunsOn {
     /// One that all workers share.
     Runtime(Handle),
-    HttpThread {
+    HttpThreads {
         timeout: Duration,
+        cores: NonZeroUsize,
     },
 }
 
@@ -68,13 +72,13 @@ enum Executor {
         caller: Caller,
         outcomes: UnboundedSender<(DeliveryId, Outcome)>,
     },
-    Http(HttpThread),
+    Http(HttpThreads),
 }
 
 /// A single call, a verification or a poll in flight.
 #[derive(Debug)]
 struct RunningCall {
-    /// `None` if [`HttpThread`] cancels it.
+    /// `None` if [`HttpThreads`] cancels it.
     task: Option<AbortHandle>,
     began: Monotonic,
 }
@@ -102,11 +106,15 @@ impl HandlerCalls {
                 runtime.spawn(forward_outcomes(ended, messages.clone()));
                 (runtime, Executor::Tasks { caller, outcomes })
             }
-            RunsOn::HttpThread { timeout } => {
-                let handler = handler.clone();
-                let messages = messages.clone();
-                let thread = HttpThread::new(handler, timeout, recorder.clone(), messages)?;
-                (thread.runtime().clone(), Executor::Http(thread))
+            RunsOn::HttpThreads { timeout, cores } => {
+                let setup = ThreadSetup {
+                    handler: handler.clone(),
+                    timeout,
+                    recorder: recorder.clone(),
+                    messages: messages.clone(),
+                };
+                let threads = HttpThreads::new(setup, cores)?;
+                (threads.runtime().clone(), Executor::Http(threads))
             }
         };
         Ok(Self {
@@ -132,8 +140,8 @@ impl HandlerCalls {
         let id = delivery.id;
         let execution = self.execution(delivery, encoder, began);
         let task = match &mut self.executor {
-            Executor::Http(thread) => {
-                thread.queue(execution);
+            Executor::Http(threads) => {
+                threads.queue(execution);
                 None
             }
             Executor::Tasks { caller, outcomes } => {
@@ -159,15 +167,15 @@ impl HandlerCalls {
 
     /// Starts the calls that wait to be passed to another thread together.
     pub(crate) fn flush(&mut self) {
-        if let Executor::Http(thread) = &mut self.executor {
-            thread.flush();
+        if let Executor::Http(threads) = &mut self.executor {
+            threads.flush();
         }
     }
 
-    /// Gives up the thread of HTTP calls while there are none. Must be called periodically.
+    /// Gives up the threads of HTTP calls while there are none. Must be called periodically.
     pub(crate) fn rest_if_idle(&mut self) {
-        if let Executor::Http(thread) = &mut self.executor {
-            thread.rest_if_idle();
+        if let Executor::Http(threads) = &mut self.executor {
+            threads.rest_if_idle();
         }
     }
 
@@ -237,8 +245,8 @@ impl HandlerCalls {
             }
             keep
         });
-        if let Executor::Http(thread) = &mut self.executor {
-            thread.cancel(partition);
+        if let Executor::Http(threads) = &mut self.executor {
+            threads.cancel(partition);
         }
         self.batches
             .retain(|_, batch| !batch.partitions.contains(&partition));

@@ -1,9 +1,11 @@
 //! Creates a worker and its clients.
 
 use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Sender;
+use std::thread;
 
 use crate::runtime::clock::Clock;
 use crate::runtime::limits::LimitDistributor;
@@ -39,7 +41,7 @@ use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{Transactor, TransactorSettings};
 use redrive_telemetry::span::Tracer;
-use redrive_topology::model::{HandlerSpec, Start, Topology};
+use redrive_topology::model::{HandlerSpec, HttpProtocol, Start, Topology};
 
 /// Everything that a worker is created from.
 #[derive(Debug)]
@@ -228,8 +230,14 @@ impl WorkerSetup {
 
 fn runs_on(handler: &HandlerSpec, runtime: tokio::runtime::Handle) -> RunsOn {
     match handler {
-        HandlerSpec::Http(spec) => RunsOn::HttpThread {
+        HandlerSpec::Http(spec) => RunsOn::HttpThreads {
             timeout: spec.timeout,
+            cores: match spec.protocol {
+                // It respects a container's CPU limit.
+                HttpProtocol::Http1 => thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
+                // The calls share few connections, and each connection has a lock.
+                HttpProtocol::Http2 => NonZeroUsize::MIN,
+            },
         },
         HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => RunsOn::Runtime(runtime),
     }

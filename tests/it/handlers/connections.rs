@@ -99,6 +99,43 @@ async fn a_connection_that_the_server_has_just_closed_carries_no_request() {
     assert_eq!(deliver(&handler, b"the end").await, Outcome::done());
 }
 
+/// The second runtime is not polled at the end, so a call on its connection would time out.
+#[test]
+fn a_call_prefers_a_connection_of_its_own_runtime_to_a_newer_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let handler = writing(http(&format!("http://{}/", listener.local_addr().unwrap())));
+    let (sender, requests) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map(Result::unwrap) {
+            let sender = sender.clone();
+            std::thread::spawn(move || {
+                let bytes = std::io::BufReader::new(&stream).bytes();
+                for _ in bytes.map_while(Result::ok).filter(|byte| *byte == 0) {
+                    let _ = sender.send(stream.try_clone().unwrap());
+                }
+            });
+        }
+    });
+    // Starts a call, and returns the function that responds to it.
+    let begin = |runtime: tokio::runtime::Runtime| {
+        let handler = handler.clone();
+        let call = std::thread::spawn(move || (runtime.block_on(deliver(&handler, &[0])), runtime));
+        let mut stream = requests.recv_timeout(Duration::from_secs(20)).unwrap();
+        move || {
+            let response = b"HTTP/1.1 204 No Content\r\n\r\n";
+            stream.write_all(response).unwrap();
+            let (outcome, runtime) = call.join().unwrap();
+            assert_eq!(outcome, Outcome::done());
+            runtime
+        }
+    };
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let calls = [(); 2].map(|()| begin(builder.enable_all().build().unwrap()));
+    let [first, _second] = calls.map(|respond| respond());
+
+    begin(first)();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_that_arrives_before_the_request_is_sent_counts() {
     const TOO_LARGE: &[u8] = b"HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n";

@@ -18,6 +18,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{HOST, HeaderMap, PROXY_AUTHORIZATION, SERVER};
 use hyper::{Response, StatusCode, Uri};
+use tokio::runtime::{self, Handle};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at};
@@ -47,6 +48,10 @@ const STALLED_AFTER: Duration = Duration::from_millis(100);
 /// 8 kB to 400 kB with large responses, and the connection keeps it.
 const MAX_BUFFER: usize = 64 << 10;
 
+/// How many of the newest idle connections a call searches for one of its own runtime. A worker's threads release theirs in
+/// groups of about this size.
+const SEARCHED: usize = 256;
+
 #[derive(Debug)]
 pub(super) struct Http1 {
     connector: Connector,
@@ -65,6 +70,23 @@ struct Idle {
     has_timer: bool,
 }
 
+impl Idle {
+    /// The index of the newest connection. One of the caller's runtime comes first, because it wakes no other thread.
+    fn best(&self) -> Option<usize> {
+        let own = Handle::current().id();
+        let all = self.connections.iter().enumerate();
+        let mut newest = all.rev().take(SEARCHED);
+        match newest.find(|(_, (_, connection))| connection.runtime == own) {
+            Some((index, _)) => Some(index),
+            None => self.connections.len().checked_sub(1),
+        }
+    }
+
+    fn take_best(&mut self) -> Option<(Instant, Http1Connection)> {
+        self.connections.remove(self.best()?)
+    }
+}
+
 #[derive(Debug)]
 struct Http1Connection {
     sender: SendRequest<Full<Bytes>>,
@@ -73,6 +95,8 @@ struct Http1Connection {
     /// The deadline of its call. To move a timer costs less than to register one for each call.
     timer: Pin<Box<Sleep>>,
     task: AbortHandle,
+    /// Where `task` runs.
+    runtime: runtime::Id,
     is_reused: bool,
 }
 
@@ -217,12 +241,13 @@ impl Http1 {
         }
     }
 
-    /// The newest idle connection, if it can take a request at once.
+    /// The best idle connection, if it can take a request at once.
     fn take_ready(&self) -> Option<Http1Connection> {
-        let connections = &mut lock(&self.idle).connections;
-        let (since, newest) = connections.back()?;
-        let is_ready = newest.is_current(*since) && newest.sender.is_ready();
-        Some(is_ready.then(|| connections.pop_back())??.1)
+        let mut idle = lock(&self.idle);
+        let index = idle.best()?;
+        let (since, best) = idle.connections.get(index)?;
+        let is_ready = best.is_current(*since) && best.sender.is_ready();
+        Some(is_ready.then(|| idle.connections.remove(index))??.1)
     }
 
     async fn acquire(
@@ -265,8 +290,8 @@ impl Http1 {
     /// Waits for an idle connection. `None` if that one is closed or too old.
     async fn next_idle(&self) -> Option<Http1Connection> {
         loop {
-            let newest = lock(&self.idle).connections.pop_back();
-            if let Some((since, mut connection)) = newest {
+            let best = lock(&self.idle).take_best();
+            if let Some((since, mut connection)) = best {
                 return (connection.is_current(since) && connection.sender.ready().await.is_ok())
                     .then_some(connection);
             }
@@ -305,6 +330,7 @@ impl Http1 {
             expires: expiry(self.max_age),
             timer: Box::pin(sleep(Duration::ZERO)),
             task,
+            runtime: Handle::current().id(),
             is_reused: false,
         })
     }

@@ -1,4 +1,4 @@
-//! The thread that makes all HTTP calls of one worker.
+//! A thread that makes HTTP calls for one worker.
 //!
 //! A request, its connection and its response stay on this thread, and calls and outcomes cross in
 //! groups. On a runtime with several threads, wake-ups and cache misses cost more than the calls.
@@ -12,7 +12,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::task::{Context, Poll, ready};
 use std::thread::{self, JoinHandle};
@@ -44,13 +44,22 @@ pub(super) struct HttpThread {
     /// `None` only during the drop.
     runtime: Option<Arc<Runtime>>,
     commands: UnboundedSender<Command>,
-    sent: u64,
-    /// How many commands [`Calls`] had received when it last had no call.
-    finished: Arc<AtomicU64>,
+    /// The calls that [`Calls`] was given, and has neither ended nor cancelled.
+    open: Arc<AtomicUsize>,
     /// The calls since the last [`Self::flush`].
     queued: Vec<Execution>,
     /// Dropping the sender stops the thread.
     thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+/// Everything that a thread is created from.
+#[derive(Clone, Debug)]
+pub(super) struct ThreadSetup {
+    pub(super) handler: AnyHandler,
+    /// The timeout of the handler's calls.
+    pub(super) timeout: Duration,
+    pub(super) recorder: Recorder,
+    pub(super) messages: Sender<WorkerMessage>,
 }
 
 #[derive(Debug)]
@@ -60,25 +69,15 @@ enum Command {
 }
 
 impl HttpThread {
-    /// `timeout` is that of the handler's calls.
-    pub(super) fn new(
-        handler: AnyHandler,
-        timeout: Duration,
-        recorder: Recorder,
-        messages: Sender<WorkerMessage>,
-    ) -> io::Result<Self> {
+    pub(super) fn new(setup: ThreadSetup) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (commands, received) = unbounded_channel();
-        let finished = Arc::default();
+        let open = Arc::default();
         let calls = Calls {
-            handler,
-            timeout,
-            recorder,
-            messages,
+            setup,
             waiting: VecDeque::new(),
             running: FuturesUnordered::new(),
-            received: 0,
-            finished: Arc::clone(&finished),
+            open: Arc::clone(&open),
         };
         // The budget would end a poll after 128 channel operations, however many calls have ended.
         runtime.spawn(unconstrained(calls.run(received)));
@@ -86,8 +85,7 @@ impl HttpThread {
             handle: runtime.handle().clone(),
             runtime: Some(Arc::new(runtime)),
             commands,
-            sent: 0,
-            finished,
+            open,
             queued: Vec::new(),
             thread: None,
         })
@@ -99,6 +97,11 @@ impl HttpThread {
         &self.handle
     }
 
+    /// The calls that are queued or in flight.
+    pub(super) fn load(&self) -> usize {
+        self.open.load(Ordering::Acquire) + self.queued.len()
+    }
+
     pub(super) fn queue(&mut self, execution: Execution) {
         self.queued.push(execution);
     }
@@ -108,9 +111,10 @@ impl HttpThread {
         if !self.queued.is_empty() {
             let next = Vec::with_capacity(self.queued.len());
             let queued = std::mem::replace(&mut self.queued, next);
+            self.open.fetch_add(queued.len(), Ordering::Relaxed);
             self.send(Command::Start(queued));
         }
-        // `rest_if_idle` tries again, and reports a failure.
+        // The periodic check tries again, and reports a failure.
         let _ = self.resume_if_needed();
     }
 
@@ -120,24 +124,17 @@ impl HttpThread {
         self.send(Command::Cancel(partition));
     }
 
-    /// Stops the thread if it has nothing to do. Must be called periodically.
-    pub(super) fn rest_if_idle(&mut self) {
-        if self.is_idle() {
-            self.stop();
-        }
-        if let Err(error) = self.resume_if_needed() {
-            tracing::warn!(%error, "cannot start the thread for HTTP calls: the calls wait");
-        }
-    }
-
     /// Connections, their timers and the other requests are tasks besides that of [`Calls`].
-    fn is_idle(&self) -> bool {
-        self.finished.load(Ordering::Acquire) == self.sent
-            && self.handle.metrics().num_alive_tasks() == 1
+    pub(super) fn is_idle(&self) -> bool {
+        self.load() == 0 && self.handle.metrics().num_alive_tasks() == 1
     }
 
-    fn resume_if_needed(&mut self) -> io::Result<()> {
-        if self.thread.is_none()
+    pub(super) const fn is_running(&self) -> bool {
+        self.thread.is_some()
+    }
+
+    pub(super) fn resume_if_needed(&mut self) -> io::Result<()> {
+        if !self.is_running()
             && !self.is_idle()
             && let Some(runtime) = self.runtime.clone()
         {
@@ -151,7 +148,7 @@ impl HttpThread {
         Ok(())
     }
 
-    fn stop(&mut self) {
+    pub(super) fn stop(&mut self) {
         if let Some((stop, thread)) = self.thread.take() {
             drop(stop);
             // The panic hook has already reported a panic.
@@ -159,8 +156,7 @@ impl HttpThread {
         }
     }
 
-    fn send(&mut self, command: Command) {
-        self.sent += 1;
+    fn send(&self, command: Command) {
         // The receiver lives as long as the runtime.
         let _ = self.commands.send(command);
     }
@@ -195,14 +191,10 @@ impl Future for Call {
 /// The task that polls all calls. It is scheduled after the connections that became readable
 /// together, so it finds their responses together.
 struct Calls {
-    handler: AnyHandler,
-    timeout: Duration,
-    recorder: Recorder,
-    messages: Sender<WorkerMessage>,
+    setup: ThreadSetup,
     waiting: VecDeque<Execution>,
     running: FuturesUnordered<Call>,
-    received: u64,
-    finished: Arc<AtomicU64>,
+    open: Arc<AtomicUsize>,
 }
 
 impl Calls {
@@ -228,30 +220,33 @@ impl Calls {
                 Some(Command::Cancel(partition)) => self.cancel(partition),
                 None => return Poll::Ready(ControlFlow::Break(())),
             }
-            self.received += 1;
         }
+        let ThreadSetup {
+            handler,
+            timeout,
+            recorder,
+            messages,
+        } = &self.setup;
         let mut outcomes = Vec::new();
-        let now = self.recorder.clock.mono();
+        let now = recorder.clock.mono();
         for execution in self.waiting.drain(..self.waiting.len().min(GROUP)) {
             // The process was frozen since the worker checked that it owns the task.
-            if now.since(execution.began) > self.timeout {
-                outcomes.push(execution.end(not_started(self.timeout), &self.recorder));
+            if now.since(execution.began) > *timeout {
+                outcomes.push(execution.end(not_started(*timeout), recorder));
                 continue;
             }
             self.running.push(Call {
-                response: self.handler.handle(execution.delivery.clone()),
+                response: handler.handle(execution.delivery.clone()),
                 execution: Some(execution),
             });
         }
         while let Poll::Ready(Some((execution, outcome))) = self.running.poll_next_unpin(context) {
-            outcomes.extend(execution.map(|execution| execution.end(outcome, &self.recorder)));
-        }
-        if self.waiting.is_empty() && self.running.is_empty() {
-            self.finished.store(self.received, Ordering::Release);
+            outcomes.extend(execution.map(|execution| execution.end(outcome, recorder)));
         }
         if !outcomes.is_empty() {
+            self.open.fetch_sub(outcomes.len(), Ordering::Release);
             // If the worker has stopped, the tasks' next owners deliver the records again.
-            let _ = self.messages.send(WorkerMessage::Handled(outcomes));
+            let _ = messages.send(WorkerMessage::Handled(outcomes));
         }
         if self.waiting.is_empty() {
             Poll::Pending
@@ -262,11 +257,14 @@ impl Calls {
 
     fn cancel(&mut self, partition: Partition) {
         let stays = |execution: &Execution| execution.delivery.id.partition != partition;
+        let before = self.waiting.len() + self.running.len();
         self.waiting.retain(stays);
         let all = std::mem::take(&mut self.running).into_iter();
         self.running = all
             .filter(|call| call.execution.as_ref().is_some_and(stays))
             .collect();
+        let cancelled = before - self.waiting.len() - self.running.len();
+        self.open.fetch_sub(cancelled, Ordering::Release);
     }
 }
 
@@ -276,6 +274,3 @@ fn not_started(timeout: Duration) -> Outcome {
         format!("the call did not start within {timeout:?}; the process may have been paused"),
     ))
 }
-
-#[cfg(test)]
-mod tests;
