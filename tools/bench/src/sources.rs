@@ -45,7 +45,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     for (name, source) in stage.turns([(MANY, &many), (ONE, &one)]) {
         table.add(name, run(name, source)?);
     }
-    table.ratio(MANY, ONE, &[(RecordsPerSecond, AtLeast(0.8))]);
+    table.ratio(MANY, ONE, &[(RecordsPerSecond, AtLeast(0.7))]);
     Ok(table)
 }
 

@@ -3,7 +3,7 @@
 //! A topic is held at a lead of copies that no task has passed, and while a task reports a
 //! [backlog](BackloggedTopics) of it. The tasks decide which topic goes first.
 //!
-//! Busy topics share two leads. Tasks that are very fast defer nothing, so the record of a quiet topic
+//! Busy topics share one lead. Tasks that are fast defer nothing, so the record of a quiet topic
 //! waits for all copies before it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,9 +25,9 @@ const HARD_LIMIT: Amount = Amount {
 /// The lead of one topic. It exceeds what a task queues behind a hot key before it defers.
 pub const LEAD_RECORDS: u64 = 50_000;
 const LEAD_BYTES: u64 = 256 << 20;
-/// The most parts that the two leads are divided into. Holding a topic discards its prefetch, so a
+/// The most parts that the lead is divided into. Holding a topic discards its prefetch, so a
 /// smaller part would waste most of each fetch.
-const MAX_SHARES: u64 = 50;
+const MAX_SHARES: u64 = 25;
 /// The average size of fewer copies is not taken for that of all.
 const MIN_SAMPLE: u64 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -258,10 +258,10 @@ impl Lead {
 
     fn current_share(&self) -> Amount {
         // A topic with the smallest share continues at this lead.
-        let least = self.limit.times(1, MAX_SHARES);
+        let least = self.limit.times(1, 2 * MAX_SHARES);
         let busy = self.topics.values().filter(|lead| lead.reaches(least));
         let shares = u64::try_from(busy.count()).unwrap_or(MAX_SHARES);
-        let share = self.limit.times(2, shares.clamp(2, MAX_SHARES));
+        let share = self.limit.times(1, shares.clamp(1, MAX_SHARES));
         Amount {
             records: share.records.max(1),
             ..share

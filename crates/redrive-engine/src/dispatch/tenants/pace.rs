@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use redrive_core::time::Monotonic;
 
-/// The pace of a fast worker: 20,000 records/s. It passes the copier's lead within 5 s. A slower one
+/// The pace of a fast worker: 10,000 records/s. It passes the copier's lead within 5 s. A slower one
 /// has the CPU time to read each record twice.
-const TIME_PER_TURN: Duration = Duration::from_micros(50);
+const TIME_PER_TURN: Duration = Duration::from_micros(100);
 
 /// A worker is fast until it is this far behind that pace. That outlasts a slow commit, and the rise
 /// of the concurrency limit at the start of a backlog.
