@@ -225,7 +225,7 @@ impl WorkerLoop {
     fn sample(&mut self, now: Now) {
         let mut stats = self.engine.stats(now);
         self.reporter.record_calls(std::mem::take(&mut stats.calls));
-        let prefetched = self.fetcher.sample_prefetch();
+        let prefetched = self.fetcher.sample_prefetch(now.mono);
         event::limits::stats_sampled(self.reporter.telemetry(), &stats, prefetched);
         let policy = &self.settings.pipeline.policy;
         let hung = hung_calls(

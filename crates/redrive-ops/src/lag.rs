@@ -23,6 +23,7 @@ pub mod estimate;
 mod exposition;
 pub mod heartbeat;
 pub(crate) mod history;
+mod interval;
 pub mod jobs;
 pub mod memory;
 pub mod monitor;

@@ -7,6 +7,7 @@ use crate::runtime::worker::fetch_requests::{FetchRequest, FetchRequests};
 use crate::runtime::worker::reporter::Reporter;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TopicName};
+use redrive_core::time::Monotonic;
 use redrive_kafka::GroupChange;
 use redrive_kafka::client::error::ClientError;
 use redrive_kafka::consumer::lanes::Lanes;
@@ -26,6 +27,8 @@ pub(crate) struct Fetcher {
     tiers: Lanes,
     decoder: Decoder,
     requests: FetchRequests,
+    /// The first sample after the last record.
+    quiet_since: Option<Monotonic>,
 }
 
 #[derive(Debug)]
@@ -54,6 +57,7 @@ impl Fetcher {
             tiers,
             decoder,
             requests: FetchRequests::default(),
+            quiet_since: None,
         }
     }
 
@@ -197,6 +201,7 @@ impl Fetcher {
             return FetchResult::Nothing;
         }
         self.requests.remove(id);
+        self.quiet_since = None;
         FetchResult::Records {
             epoch,
             records,
@@ -228,8 +233,9 @@ impl Fetcher {
     }
 
     /// The bytes in the consumers' queues. Must be called about once a second.
-    pub(crate) fn sample_prefetch(&mut self) -> usize {
-        self.source.sample_prefetch() + self.tiers.sample_prefetch()
+    pub(crate) fn sample_prefetch(&mut self, now: Monotonic) -> usize {
+        let without_records = now.since(*self.quiet_since.get_or_insert(now));
+        self.source.sample_prefetch() + self.tiers.sample_prefetch(without_records)
     }
 
     /// The topic and next offset of an open lane.

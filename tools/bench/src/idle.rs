@@ -27,9 +27,10 @@ const PIPELINES: u32 = 50;
 
 const FURTHER: &str = "each further pipeline";
 
-/// The wait for the producers and the clients of the startup to close after all tasks are running.
+/// The wait after all tasks are running, until the clients of the startup close and the requests slow down.
 pub(crate) const SETTLE: Duration = Duration::from_secs(40);
-pub(crate) const ROUND: Duration = Duration::from_secs(6);
+/// The interval of an idle app's lag report.
+pub(crate) const ROUND: Duration = Duration::from_secs(15);
 
 pub(crate) fn cpu(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!(

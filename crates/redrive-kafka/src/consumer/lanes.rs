@@ -13,6 +13,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::client::config;
 use crate::client::error::ClientError;
@@ -141,8 +142,9 @@ impl Lanes {
     }
 
     /// See `Reader::sample_prefetch`.
-    pub fn sample_prefetch(&mut self) -> usize {
-        self.readers().map(Reader::sample_prefetch).sum()
+    pub fn sample_prefetch(&mut self, without_records: Duration) -> usize {
+        let sample = |reader: &mut Reader| reader.sample_prefetch(without_records);
+        self.readers().map(sample).sum()
     }
 
     /// See `Reader::take_sample`.

@@ -7,6 +7,7 @@
 //! version that does not allow this, every fetch has the smallest size.
 
 use std::ffi::CString;
+use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka::consumer::BaseConsumer;
@@ -174,13 +175,14 @@ impl Prefetch {
         &mut self,
         consumer: &BaseConsumer<CallbackContext>,
         topic_of: impl Fn(LaneId) -> Option<&'a TopicName>,
+        without_records: Duration,
     ) {
         self.size.sample(|id| {
             let topic = CString::new(topic_of(id)?.as_str()).ok()?;
             Some(raw::queue_length(consumer, &topic, id.partition))
         });
         let queued = self.bytes();
-        self.update_wait(consumer, |wait| wait.on_sample(queued));
+        self.update_wait(consumer, |wait| wait.on_sample(queued, without_records));
         self.apply(consumer);
     }
 

@@ -463,10 +463,11 @@ impl Reader {
     }
 
     /// Measures the prefetched records and returns their estimated memory. Must be called about
-    /// once a second.
-    pub(crate) fn sample_prefetch(&mut self) -> usize {
+    /// once a second. The fetches slow down if the worker has been `without_records` for long.
+    pub(crate) fn sample_prefetch(&mut self, without_records: Duration) -> usize {
         let topic_of = |id| self.open.get(&id).map(|open| &open.topic);
-        self.prefetch.sample(&self.consumer, topic_of);
+        self.prefetch
+            .sample(&self.consumer, topic_of, without_records);
         self.reopen_crowded_out();
         self.prefetch.bytes()
     }

@@ -507,7 +507,8 @@ impl SourceConsumer {
 
     /// See `Reader::sample_prefetch`.
     pub fn sample_prefetch(&mut self) -> usize {
-        self.reader.sample_prefetch()
+        // A longer wait would delay the first burst of new records.
+        self.reader.sample_prefetch(Duration::ZERO)
     }
 
     /// See `Reader::take_sample`.

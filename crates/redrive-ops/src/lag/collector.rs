@@ -8,6 +8,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use crate::client::Clocks;
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::history::Histories;
+use crate::lag::interval::{self, Interval};
 use crate::lag::report::{Lag, PipelineLag, Upcoming};
 use crate::lag::retries;
 use crate::lag::tracker::{PipelineSample, Tracker};
@@ -20,15 +21,6 @@ use redrive_kafka::concurrent;
 use redrive_kafka::operator::heartbeat::{HeartbeatConsumer, Written};
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
-/// The refresh interval spans at least two heartbeats and at most a typical scrape interval.
-const LEAST_PAUSE: Duration = Duration::from_secs(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
-
-/// The cost of a refresh grows with the partitions for the client, and with the processes for the
-/// brokers.
-const PAUSE_PER_PARTITION: Duration = Duration::from_millis(6);
-const PAUSE_PER_WORKER: Duration = Duration::from_millis(250);
-
 /// The interval for polling heartbeats.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -38,9 +30,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The upper bounds of the timeline buckets in seconds, about as fine as retry schedules.
 const TIMELINE: [u64; 10] = [10, 30, 60, 120, 300, 600, 1200, 1800, 2700, 3600];
 
-/// How much a report includes.
+/// How much a report includes, and how soon it is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
+    /// The numbers, for scrapers alone. An idle app is then refreshed less often.
+    Unwatched,
     Numbers,
     /// Costs one more request for each bucket in which records may be due.
     Timeline,
@@ -56,8 +50,8 @@ pub struct Collector {
     /// Receives the histories on the heartbeat topic.
     pub(super) histories: Histories,
     pub(super) clocks: Clocks,
-    /// The delay until the next refresh. `None` before the first.
-    pause: Option<Duration>,
+    /// `None` before the first refresh.
+    interval: Option<Interval>,
 }
 
 impl Collector {
@@ -80,7 +74,7 @@ impl Collector {
             subscriber: HeartbeatConsumer::open(topology)?,
             board,
             clocks,
-            pause: None,
+            interval: None,
         })
     }
 
@@ -88,19 +82,23 @@ impl Collector {
     /// is dropped.
     pub fn next(&mut self, stop: &Receiver<()>, detail: impl Fn() -> Detail) -> Option<Lag> {
         self.subscriber.begin();
-        let is_first = self.pause.is_none();
-        self.poll_heartbeats(self.pause.unwrap_or(heartbeat::EVERY + POLL_INTERVAL), stop)?;
+        let previous = self.interval;
+        let time = || match previous {
+            Some(interval) => interval.of(detail()),
+            None => heartbeat::EVERY + POLL_INTERVAL,
+        };
+        self.poll_heartbeats(time, stop)?;
         let lag = self.refresh(detail());
         // Rates need two samples, and a missing heartbeat may only be late.
-        if is_first && !lag.pipelines.iter().all(is_conclusive) {
-            self.poll_heartbeats(LEAST_PAUSE, stop)?;
+        if previous.is_none() && !lag.pipelines.iter().all(is_conclusive) {
+            self.poll_heartbeats(|| interval::SHORTEST, stop)?;
             return Some(self.refresh(detail()));
         }
         Some(lag)
     }
 
-    fn poll_heartbeats(&mut self, time: Duration, stop: &Receiver<()>) -> Option<()> {
-        let until = (self.clocks)().mono.plus(time);
+    fn poll_heartbeats(&mut self, time: impl Fn() -> Duration, stop: &Receiver<()>) -> Option<()> {
+        let began = (self.clocks)().mono;
         while stop.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let now = (self.clocks)().mono;
             self.subscriber.read(|key, value, written| {
@@ -117,7 +115,7 @@ impl Collector {
                     Written::Earlier => {}
                 }
             });
-            if now >= until {
+            if now.since(began) >= time() {
                 return Some(());
             }
         }
@@ -136,21 +134,13 @@ impl Collector {
         let pipelines = concurrent::map(&mut self.pipelines, |(gauge, tracker)| {
             look.at(gauge, tracker)
         });
-        let times = |each: Duration, count: usize| {
-            each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
-        };
-        let mut partitions = 0;
-        let mut workers = 0;
-        for lag in &pipelines {
-            partitions += lag.tasks * lag.lanes.len();
-            partitions += lag.sources.as_ref().map_or(0, |sources| sources.partitions);
-            workers = lag.workers.len().max(workers);
-        }
-        let pause = times(PAUSE_PER_PARTITION, partitions)
-            .max(times(PAUSE_PER_WORKER, workers))
-            .clamp(LEAST_PAUSE, LONGEST_PAUSE);
-        self.pause = Some(pause);
-        Lag::new(self.app.clone(), pause.as_secs_f64(), pipelines)
+        let interval = Interval::after(self.interval, &pipelines, (self.clocks)().mono);
+        self.interval = Some(interval);
+        Lag::new(
+            self.app.clone(),
+            interval.of(detail).as_secs_f64(),
+            pipelines,
+        )
     }
 }
 

@@ -133,7 +133,7 @@ impl Monitor {
         let mut refresh = move || {
             let lag = collector.next(&stopped, || {
                 if feed.latest.is_closed() && feed.for_viewers.is_closed() {
-                    Detail::Numbers
+                    Detail::Unwatched
                 } else {
                     Detail::Timeline
                 }

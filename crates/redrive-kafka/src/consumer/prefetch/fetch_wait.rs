@@ -4,6 +4,8 @@
 //! returns. So the wait must be short while records queue up. Otherwise a long one is better: a new
 //! record ends it anyway, it takes less CPU, and a fetch is more often waiting at a distant broker.
 
+use std::time::Duration;
+
 use super::fetch_size::Read;
 use super::{FEWEST_QUEUED, FEWEST_QUEUED_KBYTES};
 
@@ -14,11 +16,18 @@ const IDLE_WAIT: usize = 500;
 /// The wait gets long after this many samples with empty queues. Samples are a second apart.
 const IDLE_SAMPLES: u8 = 5;
 
+/// The wait of a worker that has read no record at all for [`DORMANT_AFTER`]. Every fetch lists every
+/// partition, and hosted clusters bill those bytes.
+const DORMANT_WAIT: usize = 2_500;
+const DORMANT_AFTER: Duration = Duration::from_secs(30);
+
 #[derive(Debug)]
 pub(super) struct FetchWait {
     /// The configured wait, in milliseconds.
     active: usize,
     quiet_samples: u8,
+    /// The wait without queued records.
+    idle: usize,
 }
 
 impl FetchWait {
@@ -26,12 +35,13 @@ impl FetchWait {
         Self {
             active,
             quiet_samples: 0,
+            idle: IDLE_WAIT,
         }
     }
 
     pub(super) fn millis(&self) -> usize {
         if self.quiet_samples >= IDLE_SAMPLES {
-            self.active.max(IDLE_WAIT)
+            self.active.max(self.idle)
         } else {
             self.active
         }
@@ -45,7 +55,12 @@ impl FetchWait {
         }
     }
 
-    pub(super) const fn on_sample(&mut self, queued_bytes: usize) {
+    pub(super) fn on_sample(&mut self, queued_bytes: usize, without_records: Duration) {
+        self.idle = if without_records >= DORMANT_AFTER {
+            DORMANT_WAIT
+        } else {
+            IDLE_WAIT
+        };
         self.quiet_samples = match queued_bytes {
             0 => self.quiet_samples.saturating_add(1),
             _ => 0,
@@ -59,7 +74,7 @@ mod tests {
 
     fn after_samples(queued_bytes: usize) -> FetchWait {
         let mut wait = FetchWait::new(20);
-        (0..IDLE_SAMPLES).for_each(|_| wait.on_sample(queued_bytes));
+        (0..IDLE_SAMPLES).for_each(|_| wait.on_sample(queued_bytes, Duration::ZERO));
         wait
     }
 
@@ -79,6 +94,17 @@ mod tests {
         assert_eq!(after_read(1, 200, 1), 20);
         assert_eq!(after_read(1, 400_000, 0), 20);
         assert_eq!(after_read(75, 15_000, 0), 20);
+    }
+
+    #[test]
+    fn the_wait_is_longest_only_while_the_whole_worker_has_no_records() {
+        let mut wait = after_samples(0);
+        wait.on_sample(0, DORMANT_AFTER);
+        assert_eq!(wait.millis(), DORMANT_WAIT);
+        wait.on_sample(0, Duration::from_secs(1));
+        assert_eq!(wait.millis(), IDLE_WAIT);
+        wait.on_sample(1, DORMANT_AFTER);
+        assert_eq!(wait.millis(), 20, "a retry is prefetched");
     }
 
     #[test]
