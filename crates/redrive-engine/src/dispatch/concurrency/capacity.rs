@@ -282,9 +282,10 @@ impl Capacity {
         self.has_backlog = round.was_full;
         let is_starting = self.phase == Phase::Starting;
         let has_peers = self.peers == Peers::Some;
-        // The few calls of a small limit differ more by chance.
-        let is_flat =
-            self.unloaded.calls == 0 || round.low <= self.tolerated(FLAT + 2.0 / self.limit);
+        // The few calls of a small limit differ more by chance. With more slack, each doubling of the
+        // limit would add its queue to the unloaded latency.
+        let flat = self.tolerated(FLAT + 2.0 / self.limit, SLACK);
+        let is_flat = self.unloaded.calls == 0 || round.low <= flat;
         if round.peak * 2 <= self.limit() || is_flat && (is_starting || self.unloaded.calls == 0) {
             self.unloaded.add(self.estimate(round), round.calls);
         }
@@ -320,7 +321,9 @@ impl Capacity {
             Peers::Some if self.is_settled && self.limit() > 2 => FAIR_TOLERANCE,
             Peers::Some => CAUTIOUS_TOLERANCE,
         };
-        self.tolerated((MIN_TOLERANCE + 2.0 / self.limit.sqrt()).min(most))
+        let tolerance = (MIN_TOLERANCE + 2.0 / self.limit.sqrt()).min(most);
+        let slack = SLACK_PER_CALL.mul_f64(self.limit);
+        self.tolerated(tolerance, slack.min(self.unloaded.value * 2).max(SLACK))
     }
 
     /// The unloaded latency, by a round without a queue. Alone, a worker loses less by a high estimate.
@@ -334,10 +337,9 @@ impl Capacity {
         }
     }
 
-    fn tolerated(&self, tolerance: f64) -> Duration {
+    fn tolerated(&self, tolerance: f64, slack: Duration) -> Duration {
         let unloaded = self.unloaded.value;
-        let slack = SLACK_PER_CALL.mul_f64(self.limit).min(unloaded * 2);
-        let tolerated = unloaded.mul_f64(tolerance).max(unloaded + slack.max(SLACK));
+        let tolerated = unloaded.mul_f64(tolerance).max(unloaded + slack);
         tolerated.min((unloaded + self.timeout) / 2)
     }
 

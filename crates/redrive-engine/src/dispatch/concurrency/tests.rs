@@ -427,9 +427,12 @@ fn a_limit_stays_near_a_small_capacity_and_names_it() {
 
 #[test]
 fn a_handler_with_20000_calls_per_second_queues_for_at_most_three_times_its_work() {
-    let run = Clients::with_defaults(1).run(10, queueing(400, |_| 20));
-    let limit = run.limits[0].calls;
-    assert!((800..=1_600).contains(&limit), "{limit}");
+    for (clients, slots, work) in [(1, 100, 5), (1, 400, 20), (5, 400, 20), (5, 2_000, 100)] {
+        let run = Clients::with_defaults(clients).run(10, queueing(slots, |_| work));
+        let calls: usize = run.limits.iter().map(|limit| limit.calls).sum();
+        let expected = slots * 2..=slots * 4;
+        assert!(expected.contains(&calls), "{calls} for {slots}");
+    }
 }
 
 #[test]
