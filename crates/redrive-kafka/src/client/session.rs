@@ -7,14 +7,17 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::KafkaResult;
 
 use crate::client::config::{self, SettingsError};
 use crate::client::connection::{self, ErrorContext, RequestClient, serve};
+use crate::client::raw::{self, DescribedTopic};
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -36,6 +39,8 @@ struct Settings {
 pub(crate) struct SessionClient {
     client: Arc<RequestClient>,
     source: TopicName,
+    /// Whether the last description of topics has failed.
+    is_failing: AtomicBool,
 }
 
 impl SessionClient {
@@ -49,21 +54,40 @@ impl SessionClient {
                 .map(|(name, value)| (name.clone(), value.plain.clone()))
                 .collect(),
         };
-        let source = pipeline.source.clone();
+        let handle = |client| Self {
+            client,
+            source: pipeline.source.clone(),
+            is_failing: AtomicBool::new(false),
+        };
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
         open.retain(|_, client| client.strong_count() > 0);
         if let Some(client) = open.get(&settings).and_then(Weak::upgrade) {
-            return Ok(Self { client, source });
+            return Ok(handle(client));
         }
         let config = config::session_consumer(kafka, pipeline, REQUEST_TIMEOUT);
         let client = Arc::new(connection::open(&config, kafka)?);
         open.insert(settings, Arc::downgrade(&client));
-        Ok(Self { client, source })
+        Ok(handle(client))
     }
 
     /// Serves the client's log events.
     pub(crate) fn serve(&self) {
         serve(self);
+    }
+
+    /// Describes topics. After a failure, it first waits for a broker with a metadata request, because
+    /// librdkafka reconnects without backoff while a `DescribeTopics` waits for one.
+    pub(crate) fn topics(
+        &self,
+        names: &[&TopicName],
+        timeout: Duration,
+    ) -> KafkaResult<Vec<DescribedTopic>> {
+        if self.is_failing.load(Ordering::Relaxed) {
+            self.fetch_metadata(Some(self.source.as_str()), timeout)?;
+        }
+        let topics = raw::topics(self, names, timeout);
+        self.is_failing.store(topics.is_err(), Ordering::Relaxed);
+        topics
     }
 
     /// Adds a broker that responds to the bootstrap servers of a new client. The configured servers
@@ -95,10 +119,12 @@ impl Deref for SessionClient {
 
 #[cfg(test)]
 mod tests {
+    use rdkafka::error::{KafkaError, RDKafkaErrorCode};
     use rdkafka::mocking::MockCluster;
 
     use super::*;
     use crate::client::lookup::LookupConsumer;
+    use crate::client::offsets::tests::Coordinators;
     use crate::fixture;
 
     const PATIENCE: Duration = Duration::from_secs(30);
@@ -116,6 +142,25 @@ mod tests {
         let shared = [same, other_group, other_cluster].map(|other| Arc::ptr_eq(&first, &other));
         assert_eq!(shared, [true, false, false]);
         assert_eq!(Arc::strong_count(&first), 1);
+    }
+
+    /// A `DescribeTopics` that finds no broker would end with a timeout.
+    #[test]
+    fn topics_are_not_requested_again_until_a_broker_responds() {
+        let test = Coordinators::start();
+        let session = SessionClient::of(&test.kafka, &test.pipeline).unwrap();
+        let describe = |timeout| session.topics(&[&test.pipeline.source], timeout).map(drop);
+        describe(PATIENCE).unwrap();
+        test.cluster().broker_down(-1).unwrap();
+        let briefly = Duration::from_millis(100);
+        let no_broker = KafkaError::MetadataFetch(RDKafkaErrorCode::BrokerTransportFailure);
+
+        // The first requests can fail in either way, as their connections close.
+        let finds_no_broker = |_| describe(briefly).as_ref() == Err(&no_broker);
+        assert!((0..100).any(|_| (0..5).all(finds_no_broker)));
+
+        test.cluster().broker_up(-1).unwrap();
+        assert!((0..5).any(|_| describe(PATIENCE).is_ok()));
     }
 
     #[test]

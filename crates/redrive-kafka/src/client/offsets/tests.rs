@@ -128,7 +128,7 @@ impl Coordinators {
         }
     }
 
-    fn cluster(&self) -> MockCluster<'_, rdkafka::consumer::DefaultConsumerContext> {
+    pub(crate) fn cluster(&self) -> MockCluster<'_, rdkafka::consumer::DefaultConsumerContext> {
         self.owner.client().mock_cluster().unwrap()
     }
 }

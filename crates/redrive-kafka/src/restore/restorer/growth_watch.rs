@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use rdkafka::error::{KafkaError, KafkaResult};
 
-use crate::client::raw::{self, DescribedTopic};
+use crate::client::raw::DescribedTopic;
 use crate::restore::committed;
 use crate::restore::restorer::{BackgroundResult, RestoreLoop};
 use redrive_core::record::position::{InitialPartitionCount, Lane, Partition};
@@ -120,10 +120,7 @@ impl RestoreLoop {
         let timeout = self.timeout.get();
         let written =
             [&pipeline.dead_letter, &pipeline.state, &pipeline.cases].map(|topic| &topic.name);
-        if raw::topics(&self.session, &written, timeout)?
-            .iter()
-            .any(is_short)
-        {
+        if self.session.topics(&written, timeout)?.iter().any(is_short) {
             return Ok(true);
         }
         if !pipeline.policy.order.keeps_state() {

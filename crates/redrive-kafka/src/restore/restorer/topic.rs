@@ -314,7 +314,7 @@ impl RestoreLoop {
             .iter()
             .map(|lane| self.pipeline.topic_of(*lane))
             .collect();
-        let topics = raw::topics(&self.session, &names, self.timeout.get())?;
+        let topics = self.session.topics(&names, self.timeout.get())?;
         Ok(lanes.iter().copied().zip(topics).collect())
     }
 }
