@@ -27,7 +27,7 @@ pub(crate) struct Fetcher {
     tiers: Lanes,
     decoder: Decoder,
     requests: FetchRequests,
-    /// The first sample after the last record.
+    /// The first sample after the last record or rebalance.
     quiet_since: Option<Monotonic>,
 }
 
@@ -73,7 +73,11 @@ impl Fetcher {
     /// Polls the consumers, and returns the changes of the assignment.
     pub(crate) fn poll(&mut self) -> Result<Vec<GroupChange>, ClientError> {
         self.tiers.serve()?;
-        self.source.serve()
+        let changes = self.source.serve()?;
+        if !changes.is_empty() {
+            self.quiet_since = None;
+        }
+        Ok(changes)
     }
 
     /// Starts a rebalance if partitions have no owner, and reports the consumers' statistics and

@@ -255,16 +255,24 @@ impl Http1 {
         uri: &Uri,
         call_timeout: Duration,
     ) -> Result<Http1Connection, BoxError> {
-        let permit = tokio::select! {
-            biased;
-            idle = self.next_idle() => match idle {
-                Some(connection) => return Ok(connection),
-                None => None,
+        let best = lock(&self.idle).take_best();
+        let (idle, permit) = match best {
+            // The task of a connection that was just released may not have run yet on another thread.
+            Some((since, connection)) => {
+                let ready = timeout(STALLED_AFTER, connection.into_ready(since)).await;
+                (ready.ok().flatten(), None)
+            }
+            None => tokio::select! {
+                biased;
+                idle = self.next_idle() => (idle, None),
+                permit = self.opening.acquire_many(self.share_of_handshake()) => (None, permit.ok()),
+                // The rest of the timeout is needed for the connection and the call.
+                () = async { sleep(call_timeout / 10).await } => (None, None),
             },
-            permit = self.opening.acquire_many(self.share_of_handshake()) => permit.ok(),
-            // The rest of the timeout is needed for the connection and the call.
-            () = async { sleep(call_timeout / 10).await } => None,
         };
+        if let Some(connection) = idle {
+            return Ok(connection);
+        }
         // A server with a full listen backlog drops the attempt, while it still serves the connections that it has.
         let fallback = async {
             sleep(call_timeout / 4).await;
@@ -291,9 +299,8 @@ impl Http1 {
     async fn next_idle(&self) -> Option<Http1Connection> {
         loop {
             let best = lock(&self.idle).take_best();
-            if let Some((since, mut connection)) = best {
-                return (connection.is_current(since) && connection.sender.ready().await.is_ok())
-                    .then_some(connection);
+            if let Some((since, connection)) = best {
+                return connection.into_ready(since).await;
             }
             self.released.notified().await;
         }
@@ -348,6 +355,11 @@ impl Http1 {
 }
 
 impl Http1Connection {
+    /// `None` if it is closed or too old.
+    async fn into_ready(mut self, idle_since: Instant) -> Option<Self> {
+        (self.is_current(idle_since) && self.sender.ready().await.is_ok()).then_some(self)
+    }
+
     fn is_current(&self, idle_since: Instant) -> bool {
         let now = Instant::now();
         now < idle_since + IDLE && self.expires.is_none_or(|expires| now < expires)

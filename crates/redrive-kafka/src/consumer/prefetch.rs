@@ -120,7 +120,8 @@ impl Prefetch {
             size: FetchSize::new(limit.bytes, largest),
             applied: (!kafka.properties.contains_key(FETCH_MAX_BYTES)).then_some(largest),
             wait: if adapts_wait {
-                number(config.get(FETCH_WAIT)).map(FetchWait::new)
+                let socket_timeout = number(config.get("socket.timeout.ms"));
+                number(config.get(FETCH_WAIT)).map(|wait| FetchWait::new(wait, socket_timeout))
             } else {
                 None
             },

@@ -65,7 +65,10 @@ fn is_idle(lag: &PipelineLag) -> bool {
     let has_no_records = lag
         .total
         .is_some_and(|total| (total.due, total.waiting, total.uncommitted) == (0, 0, 0));
-    has_no_records && (calls.succeeded, calls.failed) == (0, 0) && lag.rate_per_second.is_some()
+    // The counts stay as they are after a last call that failed.
+    let has_no_calls = (calls.succeeded, calls.failed) == (0, 0)
+        || calls.age_seconds >= Some(DORMANT_AFTER.as_secs_f64());
+    has_no_records && has_no_calls && lag.rate_per_second.is_some()
 }
 
 #[cfg(test)]
@@ -95,6 +98,16 @@ mod tests {
         assert_eq!(dormant.of(Detail::Unwatched), LONGEST);
         assert_eq!(dormant.of(Detail::Numbers), SHORTEST);
         assert_eq!(dormant.of(Detail::Timeline), SHORTEST);
+    }
+
+    #[test]
+    fn a_last_call_that_failed_counts_only_while_it_is_recent() {
+        for (age, interval) in [(29.0, SHORTEST), (30.0, LONGEST)] {
+            let mut lag = idle();
+            let calls = lag.recent_calls.insert(RecentCalls::default());
+            (calls.failed, calls.age_seconds) = (1, Some(age));
+            assert_eq!(after_seconds(60, lag).of(Detail::Unwatched), interval);
+        }
     }
 
     #[test]

@@ -85,5 +85,12 @@ impl HttpThreads {
     }
 }
 
+impl Drop for HttpThreads {
+    fn drop(&mut self) {
+        // No runtime may end while a call on another thread can poll its timer.
+        self.all().for_each(HttpThread::stop);
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -27,7 +27,7 @@ pub const LEAD_RECORDS: u64 = 50_000;
 const LEAD_BYTES: u64 = 256 << 20;
 /// The most parts that the lead is divided into. Holding a topic discards its prefetch, so a
 /// smaller part would waste most of each fetch.
-const MAX_SHARES: u64 = 25;
+const MAX_SHARES: u64 = 50;
 /// The average size of fewer copies is not taken for that of all.
 const MIN_SAMPLE: u64 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

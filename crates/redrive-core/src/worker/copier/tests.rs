@@ -548,7 +548,7 @@ fn the_lead_is_bounded_and_keeps_the_handler_busy() {
 
 #[test]
 fn busy_topics_share_one_lead_and_quiet_ones_take_no_share() {
-    for (busy, share) in [(1, 50_000), (2, 25_000), (10, 5_000), (100, 2_000)] {
+    for (busy, share) in [(1, 50_000), (2, 25_000), (10, 5_000), (100, 1_000)] {
         let input = [InputProgress::new(&(Offset(0)..Offset(0)), None)];
         let now = Monotonic::default();
         let mut lead = Lead::new(LEAD_RECORDS, &input, now);

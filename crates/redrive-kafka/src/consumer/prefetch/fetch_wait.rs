@@ -28,14 +28,18 @@ pub(super) struct FetchWait {
     quiet_samples: u8,
     /// The wait without queued records.
     idle: usize,
+    dormant: usize,
 }
 
 impl FetchWait {
-    pub(super) const fn new(active: usize) -> Self {
+    /// Other requests wait behind a fetch. librdkafka wants a second of `socket_timeout` left for them.
+    pub(super) fn new(active: usize, socket_timeout: Option<usize>) -> Self {
+        let longest = socket_timeout.map_or(DORMANT_WAIT, |millis| millis.saturating_sub(1_000));
         Self {
             active,
             quiet_samples: 0,
             idle: IDLE_WAIT,
+            dormant: longest.clamp(IDLE_WAIT, DORMANT_WAIT),
         }
     }
 
@@ -57,7 +61,7 @@ impl FetchWait {
 
     pub(super) fn on_sample(&mut self, queued_bytes: usize, without_records: Duration) {
         self.idle = if without_records >= DORMANT_AFTER {
-            DORMANT_WAIT
+            self.dormant
         } else {
             IDLE_WAIT
         };
@@ -73,7 +77,7 @@ mod tests {
     use super::*;
 
     fn after_samples(queued_bytes: usize) -> FetchWait {
-        let mut wait = FetchWait::new(20);
+        let mut wait = FetchWait::new(20, None);
         (0..IDLE_SAMPLES).for_each(|_| wait.on_sample(queued_bytes, Duration::ZERO));
         wait
     }
@@ -105,6 +109,15 @@ mod tests {
         assert_eq!(wait.millis(), IDLE_WAIT);
         wait.on_sample(1, DORMANT_AFTER);
         assert_eq!(wait.millis(), 20, "a retry is prefetched");
+    }
+
+    #[test]
+    fn a_short_socket_timeout_limits_the_longest_wait() {
+        for (socket_timeout, millis) in [(900, IDLE_WAIT), (2_000, 1_000), (60_000, DORMANT_WAIT)] {
+            let mut wait = FetchWait::new(20, Some(socket_timeout));
+            (0..IDLE_SAMPLES).for_each(|_| wait.on_sample(0, DORMANT_AFTER));
+            assert_eq!(wait.millis(), millis);
+        }
     }
 
     #[test]
