@@ -233,7 +233,7 @@ fn runs_on(handler: &HandlerSpec, runtime: tokio::runtime::Handle) -> RunsOn {
         HandlerSpec::Http(spec) => RunsOn::HttpThreads {
             timeout: spec.timeout,
             cores: match spec.protocol {
-                // It respects a container's CPU limit.
+                // This count respects a container's CPU limit.
                 HttpProtocol::Http1 => thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
                 // The calls share few connections, and each connection has a lock.
                 HttpProtocol::Http2 => NonZeroUsize::MIN,

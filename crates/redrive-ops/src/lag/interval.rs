@@ -39,9 +39,10 @@ impl Interval {
             partitions += lag.sources.as_ref().map_or(0, |sources| sources.partitions);
             workers = lag.workers.len().max(workers);
         }
-        let active_at = previous
-            .filter(|_| pipelines.iter().all(is_idle))
-            .map_or(now, |previous| previous.active_at);
+        let active_at = match previous {
+            Some(previous) if pipelines.iter().all(is_idle) => previous.active_at,
+            Some(_) | None => now,
+        };
         Self {
             usual: times(PER_PARTITION, partitions)
                 .max(times(PER_WORKER, workers))

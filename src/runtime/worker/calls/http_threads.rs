@@ -30,7 +30,7 @@ pub(super) struct HttpThreads {
 }
 
 impl HttpThreads {
-    /// One of the `cores` is left to the worker's thread and the Kafka clients.
+    /// The worker's own thread and the Kafka clients keep one of the `cores`.
     pub(super) fn new(setup: ThreadSetup, cores: NonZeroUsize) -> io::Result<Self> {
         Ok(Self {
             first: HttpThread::new(setup.clone())?,
@@ -70,7 +70,7 @@ impl HttpThreads {
 
     /// Stops the threads if none has anything to do. Must be called periodically.
     ///
-    /// They stop together, because a call can use the connection and the timer of another thread.
+    /// The threads stop together, because a call can use the connection and the timer of another thread.
     pub(super) fn rest_if_idle(&mut self) {
         if self.all().all(|thread| thread.is_idle()) {
             self.all().for_each(HttpThread::stop);
